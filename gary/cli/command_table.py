@@ -9,6 +9,8 @@ from typing import Any
 import typer
 from typer.main import get_group
 
+from gary.cli.subcommands import Group, Subcommand
+
 GROUPS = {
     "Everyday commands": {
         "deploy": "Deploy or update an application from a Compose file.",
@@ -95,7 +97,13 @@ _SHARED = {
 MODULES = {name: f"gary.cli.commands.{_SHARED.get(name, name).replace('-', '_')}" for name in _NAMES} | {
     "demo": "gary.cli.demo"
 }
-"""The module whose ``add_to`` registers each command, in the order of the help."""
+"""The module that declares each command, in the order of the help."""
+
+
+def declared_in(module: str) -> dict[str, Subcommand | Group]:
+    """Import ``module``, and return its commands by name."""
+    found = vars(importlib.import_module(module)).values()
+    return {each.name: each for each in found if isinstance(each, Subcommand | Group)}
 
 
 class CommandTable(Mapping[str, Any]):
@@ -107,7 +115,7 @@ class CommandTable(Mapping[str, Any]):
     def __getitem__(self, name: str) -> Any:
         if name not in self._loaded:
             app = typer.Typer(add_completion=False, rich_markup_mode=None)
-            importlib.import_module(MODULES[name]).add_to(app)
+            declared_in(MODULES[name])[name].add_to(app)
             self._loaded |= get_group(app).commands
         return self._loaded[name]
 

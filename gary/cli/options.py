@@ -35,11 +35,6 @@ Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not prompt for confir
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new output until Ctrl-C.")]
 
 
-def example(*lines: str) -> str:
-    r"""Format example command lines for the end of a help text. The marker ``\b`` stops typer from wrapping them."""
-    return "\b\nExample:\n" + "\n".join(f"  {line}" for line in lines)
-
-
 def client(context: typer.Context) -> Client:
     """Return the command's client. From now on, the command's output shows global slots by node name.
 

@@ -10,24 +10,17 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import example
+from gary.cli.subcommands import subcommand
 from gary.config import DECLINABLE, LOG_FORMATS, LOG_LEVELS, PROFILES, encode, resolve
 from gary.python_subprocess import module_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary agent",
-            "gary agent --name rack1-a --label zone=a --bind 10.0.0.11:7946",
-            "gary agent --decline all --bind-dir /srv --allow-resource volume:media",
-            "GARY_STATE_DIR=/srv/gary gary agent --config /etc/gary/gary.toml",
-        )
-    )(agent)
-
-
-@reports_errors
+@subcommand(
+    "gary agent",
+    "gary agent --name rack1-a --label zone=a --bind 10.0.0.11:7946",
+    "gary agent --decline all --bind-dir /srv --allow-resource volume:media",
+    "GARY_STATE_DIR=/srv/gary gary agent --config /etc/gary/gary.toml",
+)
 def agent(
     config: Annotated[
         Path | None,

@@ -8,8 +8,9 @@ import typer
 from gary import operations as ops
 from gary.cli.application_names import application
 from gary.cli.deploy_steps import WAIT_TIMEOUT_S
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, OptionalApp, Yes, client, example, split_service
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, OptionalApp, Yes, client, split_service
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, show
 
 RepositoryAddress = Annotated[
@@ -32,20 +33,7 @@ SecretFile = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary backup shop", "gary backup shop --json"))(backup)
-    listing = ("gary backups shop", "gary backups shop --repository /mnt/backups/shop --secret-file backup.env")
-    app.command(epilog=example(*listing))(backups)
-    restoring = (
-        "gary restore shop --dry-run",
-        "gary restore shop --backup 3fa9c2d1",
-        "gary restore shop/db --snapshot 9c41e07b",
-        "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
-    )
-    app.command(epilog=example(*restoring))(restore)
-
-
-@reports_errors
+@subcommand("gary backup shop", "gary backup shop --json")
 def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
     """Back up an application now, to the repository in its x-gary.backup.
 
@@ -68,7 +56,7 @@ def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = Fa
     print_stderr(*left_out_lines(result), *(f"warning: {warning}" for warning in result.get("warnings", ())))
 
 
-@reports_errors
+@subcommand("gary backups shop", "gary backups shop --repository /mnt/backups/shop --secret-file backup.env")
 def backups(
     context: typer.Context,
     app: OptionalApp = None,
@@ -94,7 +82,12 @@ def backups(
         print_stderr(f"{found.get('repository')} has no backup of {name}" + (f", only of {others}" if others else ""))
 
 
-@reports_errors
+@subcommand(
+    "gary restore shop --dry-run",
+    "gary restore shop --backup 3fa9c2d1",
+    "gary restore shop/db --snapshot 9c41e07b",
+    "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
+)
 def restore(
     context: typer.Context,
     app: Annotated[

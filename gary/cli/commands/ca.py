@@ -12,8 +12,9 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import Group, subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 
 PASSPHRASE_LENGTH_MIN = 12
@@ -23,20 +24,7 @@ _EXPORT_EXAMPLE = "gary ca export ca.key < passphrase.txt"
 _IMPORT_EXAMPLE = "gary ca import ca.key < passphrase.txt"
 
 
-def add_to(app: typer.Typer) -> None:
-    ca = typer.Typer(
-        help="Back up or restore the key of the certificate authority.",
-        no_args_is_help=True,
-        suggest_commands=False,
-        rich_markup_mode=None,
-        epilog=example(_EXPORT_EXAMPLE, _IMPORT_EXAMPLE),
-    )
-    ca.command("export", epilog=example(_EXPORT_EXAMPLE))(export_key)
-    ca.command("import", epilog=example(_IMPORT_EXAMPLE))(import_key)
-    app.add_typer(ca, name="ca")
-
-
-@reports_errors
+@subcommand(_EXPORT_EXAMPLE, name="export")
 def export_key(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The file to create.")],
@@ -64,7 +52,7 @@ def export_key(
     print_stderr("keep the file outside the cluster, and export again after each 'gary rotate'")
 
 
-@reports_errors
+@subcommand(_IMPORT_EXAMPLE, name="import")
 def import_key(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="A file from 'gary ca export'.")],
@@ -122,3 +110,11 @@ def _read(file: Path) -> tuple[str, bytes]:
         raise BadInput(f"cannot read {file}: {error.strerror}", hint=hint) from error
     except (ValueError, RecursionError) as error:
         raise BadInput(f"cannot read {file}: it is not an exported CA key", hint=hint) from error
+
+
+GROUP = Group(
+    "ca",
+    help="Back up or restore the key of the certificate authority.",
+    examples=(_EXPORT_EXAMPLE, _IMPORT_EXAMPLE),
+    subcommands=(export_key, import_key),
+)

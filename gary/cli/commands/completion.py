@@ -12,9 +12,9 @@ from gary import operations as ops
 from gary.cli.agent_choice import AgentChoice
 from gary.cli.application_names import applications
 from gary.cli.client import Client, brief_status
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import CHOICE, example
+from gary.cli.options import CHOICE
 from gary.cli.slot_labels import SlotLabels
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_document, print_stdout
 
 REQUEST_TIMEOUT_S = 3.0
@@ -71,17 +71,11 @@ complete -c gary -f -a '(__gary_complete)'
 }
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary completion bash > ~/.local/share/bash-completion/completions/gary",
-            "gary completion zsh > /usr/local/share/zsh/site-functions/_gary",
-            "gary completion fish > ~/.config/fish/completions/gary.fish",
-        )
-    )(completion)
-    app.command(hidden=True)(complete)
-
-
+@subcommand(
+    "gary completion bash > ~/.local/share/bash-completion/completions/gary",
+    "gary completion zsh > /usr/local/share/zsh/site-functions/_gary",
+    "gary completion fish > ~/.config/fish/completions/gary.fish",
+)
 def completion(
     shell: Annotated[Shell, typer.Argument(metavar="|".join(Shell), help="Shell to print the script for.")],
 ) -> None:
@@ -89,7 +83,7 @@ def completion(
     print_document(_SCRIPTS[shell])
 
 
-@reports_errors
+@subcommand(hidden=True)
 def complete(context: typer.Context, words: list[str]) -> None:
     """Print the completions of the last word, one per line."""
     *before, prefix = words

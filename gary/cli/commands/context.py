@@ -6,8 +6,8 @@ import typer
 
 from gary.cli.agent_choice import warn_if_overridden
 from gary.cli.contexts import Contexts, load_contexts, save_contexts
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, example
+from gary.cli.options import AsJson
+from gary.cli.subcommands import Group, subcommand
 from gary.cli.terminal import print_json, print_stdout, show
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -15,26 +15,7 @@ from gary.shell_commands import shell_command
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the context.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    group = typer.Typer(
-        help=(
-            "Choose the cluster that commands use.\n\nA context is a name for the hosts of one cluster. 'gary setup' "
-            "creates one. --host, --socket, their variables and an agent on this machine take precedence over the "
-            "current context."
-        ),
-        no_args_is_help=True,
-        suggest_commands=False,
-        rich_markup_mode=None,
-        epilog=example("gary context ls", "gary context use staging"),
-    )
-    group.command(epilog=example("gary context create staging root@node-1 root@node-2"))(create)
-    group.command(epilog=example("gary context ls"))(ls)
-    group.command(epilog=example("gary context use staging"))(use)
-    group.command(epilog=example("gary context rm staging"))(rm)
-    app.add_typer(group, name="context")
-
-
-@reports_errors
+@subcommand("gary context create staging root@node-1 root@node-2")
 def create(
     name: Name,
     hosts: Annotated[list[str], typer.Argument(metavar="[USER@]HOST[:PORT]...", help="Hosts of the cluster.")],
@@ -53,7 +34,7 @@ def create(
     _save(contexts.with_hosts(name, [host.written for host in parse_destinations(hosts)]), f"created {name}", as_json)
 
 
-@reports_errors
+@subcommand("gary context ls")
 def ls(as_json: AsJson = False) -> None:
     """List the contexts. The current one is marked with *."""
     from gary.cli.output.cells import cell
@@ -70,14 +51,14 @@ def ls(as_json: AsJson = False) -> None:
     warn_if_overridden(contexts.current)
 
 
-@reports_errors
+@subcommand("gary context use staging")
 def use(name: Name, as_json: AsJson = False) -> None:
     """Make a context the current one."""
     _save(load_contexts().using(name), f"the current context is {name}", as_json)
     warn_if_overridden(name)
 
 
-@reports_errors
+@subcommand("gary context rm staging")
 def rm(name: Name, as_json: AsJson = False) -> None:
     """Forget a context. Its hosts are not changed."""
     contexts = load_contexts()
@@ -96,3 +77,15 @@ def _save(contexts: Contexts, outcome: str, as_json: bool) -> None:
 def _json(contexts: Contexts) -> dict[str, object]:
     rows = sorted(contexts.hosts.items())
     return {"contexts": [{"name": name, "hosts": hosts, "current": name == contexts.current} for name, hosts in rows]}
+
+
+GROUP = Group(
+    "context",
+    help=(
+        "Choose the cluster that commands use.\n\nA context is a name for the hosts of one cluster. 'gary setup' "
+        "creates one. --host, --socket, their variables and an agent on this machine take precedence over the "
+        "current context."
+    ),
+    examples=("gary context ls", "gary context use staging"),
+    subcommands=(create, ls, use, rm),
+)

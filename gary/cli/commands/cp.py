@@ -6,23 +6,19 @@ from typing import Annotated
 import typer
 
 from gary.cli.client import Client
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stderr
 
 STREAM = "-"
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example(
-        "gary cp shop/web:/app/logs ./logs",
-        "gary cp ./fixtures/. shop/web/2:/app/fixtures",
-        "gary cp shop/db:/etc/postgresql - | tar t",
-    )
-    app.command(epilog=examples)(cp)
-
-
-@reports_errors
+@subcommand(
+    "gary cp shop/web:/app/logs ./logs",
+    "gary cp ./fixtures/. shop/web/2:/app/fixtures",
+    "gary cp shop/db:/etc/postgresql - | tar t",
+)
 def cp(
     context: typer.Context,
     source: Annotated[

@@ -5,16 +5,12 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import CHOICE, AsJson, example
+from gary.cli.options import CHOICE, AsJson
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary dashboard", "gary -H ssh://node-1,ssh://node-2 dashboard --port 8090"))(dashboard)
-
-
-@reports_errors
+@subcommand("gary dashboard", "gary -H ssh://node-1,ssh://node-2 dashboard --port 8090")
 def dashboard(
     context: typer.Context,
     port: Annotated[

@@ -18,8 +18,8 @@ from gary.cli.deploy_steps import (
     wait_for_upgrade,
     warn_about_networks,
 )
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.options import AsJson, Yes, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
@@ -28,21 +28,15 @@ if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary deploy",
-            "gary deploy app.yaml --dry-run",
-            "gary deploy --no-build",
-            "gary deploy --take-over",
-            "gary deploy --keep-image db",
-            "gary deploy app.yaml --name shop-test",
-            "gary deploy -f compose.yaml -f production.yaml --profile metrics",
-        )
-    )(deploy)
-
-
-@reports_errors
+@subcommand(
+    "gary deploy",
+    "gary deploy app.yaml --dry-run",
+    "gary deploy --no-build",
+    "gary deploy --take-over",
+    "gary deploy --keep-image db",
+    "gary deploy app.yaml --name shop-test",
+    "gary deploy -f compose.yaml -f production.yaml --profile metrics",
+)
 def deploy(
     context: typer.Context,
     file: Annotated[

@@ -8,8 +8,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Answer
-from gary.cli.exit_codes import FAILED, AgentUnreachable, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import FAILED, AgentUnreachable
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, progress_message, show
 from gary.errors import ConfigError
 
@@ -20,11 +21,7 @@ if TYPE_CHECKING:
 ENGINE_TIMEOUT_S = 2.0
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary doctor", "gary doctor --json"))(doctor)
-
-
-@reports_errors
+@subcommand("gary doctor", "gary doctor --json")
 def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     """Check this host for problems and suggest fixes.
 

@@ -6,9 +6,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Answer, Client
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, MoveData, client, example
+from gary.cli.options import AsJson, MoveData, client
 from gary.cli.streamed_result import streamed_result
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.operations import DRAIN_TIMEOUT_S
 from gary.shell_commands import shell_command
@@ -19,12 +19,7 @@ OptionalNode = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary drain", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data"))(drain)
-    app.command(epilog=example("gary undrain node-2"))(undrain)
-
-
-@reports_errors
+@subcommand("gary drain", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data")
 def drain(
     context: typer.Context,
     node: OptionalNode = None,
@@ -76,7 +71,7 @@ def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data:
     return drain_node(agent, node, timeout_s, moves_data=False, as_json=as_json)
 
 
-@reports_errors
+@subcommand("gary undrain node-2")
 def undrain(context: typer.Context, node: OptionalNode = None, as_json: AsJson = False) -> None:
     """Let a drained node take replicas again.
 

@@ -8,8 +8,9 @@ import typer
 from gary import operations as ops
 from gary.cli.application_names import query_application
 from gary.cli.client import Answer
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, OptionalApp, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, OptionalApp, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.errors import CommandError, ErrorCode
 
@@ -19,12 +20,7 @@ class Format(StrEnum):
     PROMETHEUS = "prometheus"
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example("gary endpoints shop", "gary endpoints shop --format prometheus --port 9090 > shop.json")
-    app.command(epilog=examples)(endpoints)
-
-
-@reports_errors
+@subcommand("gary endpoints shop", "gary endpoints shop --format prometheus --port 9090 > shop.json")
 def endpoints(
     context: typer.Context,
     app: OptionalApp = None,

@@ -5,16 +5,12 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, Follow, client, example
+from gary.cli.options import AsJson, Follow, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary events", "gary events shop -f"))(events)
-
-
-@reports_errors
+@subcommand("gary events", "gary events shop -f")
 def events(
     context: typer.Context,
     deployment: Annotated[

@@ -5,20 +5,18 @@ from typing import Annotated
 import typer
 
 from gary.cli.container_commands import Env, EnvFile, TakesCommand, User, Workdir, check_text, environment
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import client
+from gary.cli.subcommands import subcommand
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example(
-        "gary exec shop/web -it -- sh",
-        "gary exec shop/db -u postgres -- pg_dump shop > dump.sql",
-        "gary exec shop/db -i -u postgres -- psql shop < dump.sql",
-    )
-    app.command("exec", cls=TakesCommand, epilog=examples)(execute)
-
-
-@reports_errors
+@subcommand(
+    "gary exec shop/web -it -- sh",
+    "gary exec shop/db -u postgres -- pg_dump shop > dump.sql",
+    "gary exec shop/db -i -u postgres -- psql shop < dump.sql",
+    name="exec",
+    cls=TakesCommand,
+)
 def execute(
     context: typer.Context,
     replica: Annotated[

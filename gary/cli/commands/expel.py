@@ -6,17 +6,13 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Answer
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.options import AsJson, Yes, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, is_interactive, print_json, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary expel node-3"))(expel)
-
-
-@reports_errors
+@subcommand("gary expel node-3")
 def expel(
     context: typer.Context,
     node: Annotated[str, typer.Argument(metavar="NODE", help="Name or ID prefix of the node.")],

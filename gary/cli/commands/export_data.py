@@ -5,18 +5,13 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
 from gary.cli.streamed_result import streamed_result
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stderr, print_stdout, progress_message, show, wrapped
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example("gary export-data shop", "gary export-data shop --from node-2")
-    app.command("export-data", epilog=examples)(export_data)
-
-
-@reports_errors
+@subcommand("gary export-data shop", "gary export-data shop --from node-2")
 def export_data(
     context: typer.Context,
     app: Annotated[str, typer.Argument(metavar="APP", help="Name of the removed application.")],

@@ -6,8 +6,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.durations import parse_duration_s
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stdout, progress_message
 from gary.roles import Role
 
@@ -16,18 +17,12 @@ if TYPE_CHECKING:
     from gary.cli.grants import Terms
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary grant shop 5f1c…:9a04…:77e2… --with-shared --role deploy --expires 90d",
-            "gary grant --cluster 5f1c…:03be… --role view",
-            "gary grant --list",
-            "gary grant shop 5f1c… --revoke",
-        )
-    )(grant)
-
-
-@reports_errors
+@subcommand(
+    "gary grant shop 5f1c…:9a04…:77e2… --with-shared --role deploy --expires 90d",
+    "gary grant --cluster 5f1c…:03be… --role view",
+    "gary grant --list",
+    "gary grant shop 5f1c… --revoke",
+)
 def grant(
     context: typer.Context,
     app: Annotated[

@@ -3,16 +3,12 @@
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import App, AsJson, client, example
+from gary.cli.options import App, AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary history shop"))(history)
-
-
-@reports_errors
+@subcommand("gary history shop")
 def history(context: typer.Context, app: App, as_json: AsJson = False) -> None:
     """List the last 20 generations of an application, newest first.
 

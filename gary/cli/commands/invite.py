@@ -7,23 +7,14 @@ import typer
 
 from gary import operations as ops
 from gary.cli.durations import parse_duration_s
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary invite > token",
-            "gary invite --uses 10 --expires 1d",
-            "gary invite --list",
-            "gary invite --revoke 3f9a",
-        )
-    )(invite)
-
-
-@reports_errors
+@subcommand(
+    "gary invite > token", "gary invite --uses 10 --expires 1d", "gary invite --list", "gary invite --revoke 3f9a"
+)
 def invite(
     context: typer.Context,
     uses: Annotated[int, typer.Option(metavar="N", help="Number of nodes that can join with the token.")] = 1,

@@ -8,8 +8,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.commands.nodes import warn_about_duplicate_name
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stdout, progress_message
 from gary.config import DEFAULT_PORT
 from gary.host_and_port import join_address, split_address
@@ -18,17 +19,11 @@ from gary.text_files import TextFileError, decoded, read_text
 TOKEN_FILE_BYTES_MAX = 65_536
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary join --token-file token",
-            "ssh node-1 gary invite | gary join --token-file -",
-            "gary join 192.0.2.7 --token-file token",
-        )
-    )(join)
-
-
-@reports_errors
+@subcommand(
+    "gary join --token-file token",
+    "ssh node-1 gary invite | gary join --token-file -",
+    "gary join 192.0.2.7 --token-file token",
+)
 def join(
     context: typer.Context,
     peer: Annotated[

@@ -5,17 +5,14 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import BadInput, reports_errors
+from gary.cli.exit_codes import BadInput
 from gary.cli.key_file import default_key_file, load_key
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary key", "gary key shop", "gary key shop --with-shared", "gary key --cluster"))(key)
-
-
-@reports_errors
+@subcommand("gary key", "gary key shop", "gary key shop --with-shared", "gary key --cluster")
 def key(
     context: typer.Context,
     app: Annotated[

@@ -6,17 +6,14 @@ import typer
 
 from gary import operations as ops
 from gary.cli.commands.drain import drain_node
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, MoveData, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, MoveData, client
 from gary.cli.streamed_result import streamed_result
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary leave --timeout 300", "gary leave --move-data"))(leave)
-
-
-@reports_errors
+@subcommand("gary leave --timeout 300", "gary leave --move-data")
 def leave(
     context: typer.Context,
     timeout_s: Annotated[

@@ -11,8 +11,9 @@ import typer
 from gary import operations as ops
 from gary.cli.application_names import application, applications_with_service, hint_if_service_name
 from gary.cli.client import Answer, Client
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, Follow, client, example, split_source
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, Follow, client, split_source
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_container_output, print_json, print_stderr
 from gary.cli.times import parse_time_s
 from gary.core.commands.node_names import listed
@@ -20,19 +21,13 @@ from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary logs shop/web -f",
-            "gary logs shop/web/1 --tail 100",
-            "gary logs shop --since 10m -t",
-            "gary logs shop/db --since 2026-03-01T14:00 --until 2026-03-01T14:30",
-            "gary logs shop/web --previous",
-        )
-    )(logs)
-
-
-@reports_errors
+@subcommand(
+    "gary logs shop/web -f",
+    "gary logs shop/web/1 --tail 100",
+    "gary logs shop --since 10m -t",
+    "gary logs shop/db --since 2026-03-01T14:00 --until 2026-03-01T14:30",
+    "gary logs shop/web --previous",
+)
 def logs(
     context: typer.Context,
     source: Annotated[

@@ -6,8 +6,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Client
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, Yes, client, example, split_service
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, Yes, client, split_service
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stdout
 from gary.errors import CommandError, ErrorCode
 
@@ -17,12 +18,7 @@ _FORCE_QUESTION = (
 )
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = ("gary move shop/db --dry-run", "gary move shop/db --to node-3", "gary move shop/db --cancel")
-    app.command(epilog=example(*examples))(move)
-
-
-@reports_errors
+@subcommand("gary move shop/db --dry-run", "gary move shop/db --to node-3", "gary move shop/db --cancel")
 def move(
     context: typer.Context,
     name: Annotated[

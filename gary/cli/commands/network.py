@@ -5,29 +5,16 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import Group, subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 from gary.identity import normalized_name
 
 Name = Annotated[str, typer.Argument(metavar="NETWORK", help="Name of the network.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    network = typer.Typer(
-        help="Manage networks that applications share.",
-        no_args_is_help=True,
-        suggest_commands=False,
-        rich_markup_mode=None,
-        epilog=example("gary network create proxy", "gary network ls"),
-    )
-    network.command(epilog=example("gary network create proxy", "gary network create backstage --internal"))(create)
-    network.command(epilog=example("gary network ls"))(ls)
-    network.command(epilog=example("gary network rm proxy"))(rm)
-    app.add_typer(network, name="network")
-
-
-@reports_errors
+@subcommand("gary network create proxy", "gary network create backstage --internal")
 def create(
     context: typer.Context,
     name: Name,
@@ -52,7 +39,7 @@ def create(
         print_stdout(f"created network {name}")
 
 
-@reports_errors
+@subcommand("gary network ls")
 def ls(context: typer.Context, as_json: AsJson = False) -> None:
     """List the networks that applications share.
 
@@ -67,7 +54,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
     show(shared_networks_table(answer))
 
 
-@reports_errors
+@subcommand("gary network rm proxy")
 def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a network that no application uses."""
     agent, name = client(context), _normalized(name)
@@ -91,3 +78,11 @@ def _normalized(written: str) -> str:
     if name != written:
         print_stderr(f"note: Gary normalizes the name of this shared network to {name}")
     return name
+
+
+GROUP = Group(
+    "network",
+    help="Manage networks that applications share.",
+    examples=("gary network create proxy", "gary network ls"),
+    subcommands=(create, ls, rm),
+)

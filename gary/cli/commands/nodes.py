@@ -5,16 +5,12 @@ from collections import Counter
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show, wrapped
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary nodes"))(nodes)
-
-
-@reports_errors
+@subcommand("gary nodes")
 def nodes(context: typer.Context, as_json: AsJson = False) -> None:
     """List the nodes of the cluster, as seen from this node.
 

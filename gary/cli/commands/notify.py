@@ -7,8 +7,9 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import FAILED, BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import FAILED, BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import Group, subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 from gary.identity import RECEIVER_NAME
 from gary.shell_commands import shell_command
@@ -21,24 +22,8 @@ _ADD_EXAMPLES = (
 )
 
 
-def add_to(app: typer.Typer) -> None:
-    notify = typer.Typer(
-        help="Get a message when the cluster needs attention.",
-        no_args_is_help=True,
-        suggest_commands=False,
-        rich_markup_mode=None,
-        epilog=example(_ADD_EXAMPLES[0], "gary notify test"),
-    )
-    # Typer's error for an extra argument would echo it, and that argument may be a URL.
-    lenient = {"allow_extra_args": True}
-    notify.command(epilog=example(*_ADD_EXAMPLES), context_settings=lenient)(add)
-    notify.command("list", epilog=example("gary notify list"))(list_receivers)
-    notify.command(epilog=example("gary notify remove ops"))(remove)
-    notify.command("test", epilog=example("gary notify test"))(send_test)
-    app.add_typer(notify, name="notify")
-
-
-@reports_errors
+# Typer's error for an extra argument would echo it, and that argument may be a URL.
+@subcommand(*_ADD_EXAMPLES, context_settings={"allow_extra_args": True})
 def add(
     context: typer.Context,
     url: Annotated[
@@ -80,7 +65,7 @@ def add(
         print_stdout(f"the receiver {answer.get('name')} already has this URL")
 
 
-@reports_errors
+@subcommand("gary notify list", name="list")
 def list_receivers(context: typer.Context, as_json: AsJson = False) -> None:
     """List the receivers, without their URLs.
 
@@ -102,7 +87,7 @@ def list_receivers(context: typer.Context, as_json: AsJson = False) -> None:
     show(table)
 
 
-@reports_errors
+@subcommand("gary notify remove ops")
 def remove(
     context: typer.Context,
     name: Annotated[str, typer.Argument(metavar="RECEIVER", help="Name of the receiver.")],
@@ -120,7 +105,7 @@ def remove(
         print_stdout(f"removed the receiver {name}")
 
 
-@reports_errors
+@subcommand("gary notify test", name="test")
 def send_test(
     context: typer.Context,
     name: Annotated[
@@ -157,3 +142,11 @@ def _valid(name: str | None) -> str | None:
         message = "invalid name: expected up to 32 lowercase letters, digits and dashes"
         raise BadInput(message, hint="'gary notify list' shows the receivers")
     return name
+
+
+GROUP = Group(
+    "notify",
+    help="Get a message when the cluster needs attention.",
+    examples=(_ADD_EXAMPLES[0], "gary notify test"),
+    subcommands=(add, list_receivers, remove, send_test),
+)

@@ -6,17 +6,13 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stderr, print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example("gary port-forward shop/db 5432", "gary port-forward shop/web/2 8080:80 :9090")
-    app.command("port-forward", epilog=examples)(port_forward)
-
-
-@reports_errors
+@subcommand("gary port-forward shop/db 5432", "gary port-forward shop/web/2 8080:80 :9090")
 def port_forward(
     context: typer.Context,
     replica: Annotated[

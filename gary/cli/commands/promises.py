@@ -4,16 +4,12 @@ import typer
 
 from gary import operations as ops
 from gary.cli.application_names import query_application
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, OptionalApp, client, example
+from gary.cli.options import AsJson, OptionalApp, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary promises shop"))(promises)
-
-
-@reports_errors
+@subcommand("gary promises shop")
 def promises(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
     """Show which node runs each replica, as each node sees it.
 

@@ -5,17 +5,12 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, ReplicatedService, Yes, client, example, split_service
+from gary.cli.options import AsJson, ReplicatedService, Yes, client, split_service
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message, wrapped
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = ("gary promote shop/db --dry-run", "gary promote shop/db --to node-3", "gary promote shop/db --force")
-    app.command(epilog=example(*examples))(promote)
-
-
-@reports_errors
+@subcommand("gary promote shop/db --dry-run", "gary promote shop/db --to node-3", "gary promote shop/db --force")
 def promote(
     context: typer.Context,
     name: ReplicatedService,

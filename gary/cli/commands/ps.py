@@ -6,16 +6,12 @@ import typer
 
 from gary import operations as ops
 from gary.cli.commands.status import status
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary ps"))(ps)
-
-
-@reports_errors
+@subcommand("gary ps")
 def ps(
     context: typer.Context,
     app: Annotated[
@@ -37,7 +33,7 @@ def ps(
                   a scheduled run is overdue, or data cannot be replicated
     """
     if app is not None:
-        status(context, app, as_json=as_json)
+        status.run(context, app, as_json=as_json)
         return
     answer = client(context).call(ops.PS)
     if as_json:

@@ -8,19 +8,16 @@ from gary import operations as ops
 from gary.cli.application_names import applications
 from gary.cli.client import Answer, Client
 from gary.cli.deploy_steps import explain_ctrl_c
-from gary.cli.exit_codes import NotConverged, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import NotConverged
+from gary.cli.options import AsJson, client
 from gary.cli.streamed_result import streamed_result
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stderr, print_stdout
 from gary.errors import CommandError
 from gary.operations import REBALANCE_TIMEOUT_S
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary rebalance", "gary rebalance shop --dry-run"))(rebalance)
-
-
-@reports_errors
+@subcommand("gary rebalance", "gary rebalance shop --dry-run")
 def rebalance(
     context: typer.Context,
     app: Annotated[

@@ -5,16 +5,12 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, Yes, client, example, split_slot
+from gary.cli.options import AsJson, Yes, client, split_slot
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary release shop/db/1", "gary release shop/db/1 --to node-3"))(release)
-
-
-@reports_errors
+@subcommand("gary release shop/db/1", "gary release shop/db/1 --to node-3")
 def release(
     context: typer.Context,
     slot: Annotated[

@@ -8,8 +8,8 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Answer, Client
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import App, AsJson, client, example
+from gary.cli.options import App, AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -20,11 +20,7 @@ QUIET_S = 1.0
 """No progress is printed for a removal that finishes within this time."""
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary remove shop"))(remove)
-
-
-@reports_errors
+@subcommand("gary remove shop")
 def remove(
     context: typer.Context,
     app: App,

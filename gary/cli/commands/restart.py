@@ -15,17 +15,14 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
 )
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client, split_source
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary restart shop", "gary restart shop/web"))(restart)
-
-
-@reports_errors
+@subcommand("gary restart shop", "gary restart shop/web")
 def restart(
     context: typer.Context,
     target: Annotated[str, typer.Argument(metavar="APP[/SERVICE]", help="Application or single service to restart.")],

@@ -16,17 +16,13 @@ from gary.cli.deploy_steps import (
     wait_and_report,
     wait_for_upgrade,
 )
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import App, AsJson, Yes, client, example
+from gary.cli.options import App, AsJson, Yes, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_stderr, progress_message, wrapped
 from gary.shell_commands import shell_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary rollback shop", "gary rollback shop 12 --dry-run"))(rollback)
-
-
-@reports_errors
+@subcommand("gary rollback shop", "gary rollback shop 12 --dry-run")
 def rollback(
     context: typer.Context,
     app: App,

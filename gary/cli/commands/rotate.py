@@ -8,16 +8,12 @@ import typer
 
 from gary import operations as ops
 from gary.cli.durations import parse_duration_s
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.options import AsJson, Yes, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary rotate", "gary rotate --no-overlap"))(rotate)
-
-
-@reports_errors
+@subcommand("gary rotate", "gary rotate --no-overlap")
 def rotate(
     context: typer.Context,
     overlap: Annotated[

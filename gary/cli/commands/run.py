@@ -8,21 +8,18 @@ from typing import Annotated, Any
 import typer
 
 from gary.cli.container_commands import Env, EnvFile, TakesCommand, User, Workdir, check_text, environment
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import client, example, split_source
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import client, split_source
+from gary.cli.subcommands import subcommand
 
 
-def add_to(app: typer.Typer) -> None:
-    examples = example(
-        "gary run shop/web -- ./manage.py migrate",
-        "gary run shop/db -- psql -h db -U postgres",
-        "gary run -d shop/web -- ./manage.py reindex",
-        "gary run shop/seed -f compose.yaml",
-    )
-    app.command(cls=TakesCommand, epilog=examples)(run)
-
-
-@reports_errors
+@subcommand(
+    "gary run shop/web -- ./manage.py migrate",
+    "gary run shop/db -- psql -h db -U postgres",
+    "gary run -d shop/web -- ./manage.py reindex",
+    "gary run shop/seed -f compose.yaml",
+    cls=TakesCommand,
+)
 def run(
     context: typer.Context,
     target: Annotated[

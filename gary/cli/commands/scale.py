@@ -14,17 +14,13 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
 )
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import App, AsJson, client, example, split_replicas
+from gary.cli.options import App, AsJson, client, split_replicas
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary scale shop web=5 worker=2"))(scale)
-
-
-@reports_errors
+@subcommand("gary scale shop web=5 worker=2")
 def scale(
     context: typer.Context,
     app: App,

@@ -7,8 +7,9 @@ from typing import Annotated, Any
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import Group, subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -17,23 +18,8 @@ Name = Annotated[str, typer.Argument(metavar="SECRET", help="Name of the secret.
 _SET_EXAMPLE = "gary secret set db_password < password.txt"
 
 
-def add_to(app: typer.Typer) -> None:
-    secret = typer.Typer(
-        help="Manage secrets and configs that applications share.",
-        no_args_is_help=True,
-        suggest_commands=False,
-        rich_markup_mode=None,
-        epilog=example(_SET_EXAMPLE, "gary secret ls"),
-    )
-    # Typer's error for an extra argument would echo it, and that argument may be the secret value.
-    lenient = {"allow_extra_args": True}
-    secret.command("set", epilog=example(_SET_EXAMPLE), context_settings=lenient)(set_value)
-    secret.command(epilog=example("gary secret ls"))(ls)
-    secret.command(epilog=example("gary secret rm db_password"))(rm)
-    app.add_typer(secret, name="secret")
-
-
-@reports_errors
+# Typer's error for an extra argument would echo it, and that argument may be the secret value.
+@subcommand(_SET_EXAMPLE, name="set", context_settings={"allow_extra_args": True})
 def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Create or update a secret from standard input.
 
@@ -71,7 +57,7 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
         print_stdout(f"secret {name} already has this value")
 
 
-@reports_errors
+@subcommand("gary secret ls")
 def ls(context: typer.Context, as_json: AsJson = False) -> None:
     """List the secrets that you have access to, without values.
 
@@ -95,7 +81,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
         print_stderr("the list may be incomplete: some nodes did not respond in time")
 
 
-@reports_errors
+@subcommand("gary secret rm db_password")
 def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a secret that no application uses."""
     document = _document_name(name)
@@ -142,3 +128,11 @@ def _secrets(summaries: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
         for summary in summaries
         if summary.get("secret")
     ]
+
+
+GROUP = Group(
+    "secret",
+    help="Manage secrets and configs that applications share.",
+    examples=(_SET_EXAMPLE, "gary secret ls"),
+    subcommands=(set_value, ls, rm),
+)

@@ -6,8 +6,9 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import CHOICE, AsJson, Yes, example
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import CHOICE, AsJson, Yes
+from gary.cli.subcommands import subcommand
 
 Hosts = Annotated[
     list[str] | None,
@@ -28,19 +29,12 @@ ContextName = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        epilog=example(
-            "gary setup root@node-1 root@node-2 root@node-3",
-            "gary setup admin@node-4 --dry-run",
-            "gary setup root@test-1 --context staging",
-            "gary setup --upgrade",
-        )
-    )(setup)
-    app.command(epilog=example("gary uninstall root@node-3", "gary uninstall --context staging"))(uninstall)
-
-
-@reports_errors
+@subcommand(
+    "gary setup root@node-1 root@node-2 root@node-3",
+    "gary setup admin@node-4 --dry-run",
+    "gary setup root@test-1 --context staging",
+    "gary setup --upgrade",
+)
 def setup(
     context: typer.Context,
     hosts: Hosts = None,
@@ -107,7 +101,7 @@ def setup(
         set_up(run, Wishes(network, upgrade, force, timeout_s, package))
 
 
-@reports_errors
+@subcommand("gary uninstall root@node-3", "gary uninstall --context staging")
 def uninstall(
     context: typer.Context,
     hosts: Hosts = None,

@@ -5,24 +5,17 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import example
+from gary.cli.subcommands import subcommand
 
 GROUP = "gary.commands"
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(
-        context_settings={"ignore_unknown_options": True, "help_option_names": []},
-        epilog=example(
-            "gary simulate zone-loss",
-            "gary simulate zone-loss --json",
-            "gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html",
-        ),
-    )(simulate)
-
-
-@reports_errors
+@subcommand(
+    "gary simulate zone-loss",
+    "gary simulate zone-loss --json",
+    "gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html",
+    context_settings={"ignore_unknown_options": True, "help_option_names": []},
+)
 def simulate(
     arguments: Annotated[
         list[str] | None, typer.Argument(metavar="...", help="Run 'gary simulate --help' for the arguments.")

@@ -6,16 +6,12 @@ import typer
 
 from gary import operations as ops
 from gary.cli.client import Client
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, ReplicatedService, Yes, client, example, split_service
+from gary.cli.options import AsJson, ReplicatedService, Yes, client, split_service
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary snapshots shop/db", "gary snapshots shop/db --remove 9c41e07b"))(snapshots)
-
-
-@reports_errors
+@subcommand("gary snapshots shop/db", "gary snapshots shop/db --remove 9c41e07b")
 def snapshots(
     context: typer.Context,
     name: ReplicatedService,

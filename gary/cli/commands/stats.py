@@ -11,8 +11,9 @@ import typer
 from gary import operations as ops
 from gary.cli.application_names import hint_if_service_name, is_application
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client, split_source
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, show
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
@@ -24,11 +25,7 @@ INTERVAL_S = 1.0
 """The minimum time between two requests. A measurement itself takes that long."""
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary stats", "gary stats shop/web", "gary stats shop --no-stream --json"))(stats)
-
-
-@reports_errors
+@subcommand("gary stats", "gary stats shop/web", "gary stats shop --no-stream --json")
 def stats(
     context: typer.Context,
     source: Annotated[

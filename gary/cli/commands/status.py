@@ -8,17 +8,13 @@ from gary import operations as ops
 from gary.cli.application_names import application, hint_if_service_name
 from gary.cli.client import Answer, brief_status
 from gary.cli.deploy_steps import warn_about_networks
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, OptionalApp, client, example
+from gary.cli.options import AsJson, OptionalApp, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.shell_commands import shell_command
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary status shop", "gary status --watch"))(status)
-
-
-@reports_errors
+@subcommand("gary status shop", "gary status --watch")
 def status(
     context: typer.Context,
     app: OptionalApp = None,

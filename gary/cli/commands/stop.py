@@ -17,8 +17,9 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
 )
-from gary.cli.exit_codes import BadInput, NotConverged, reports_errors
-from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.exit_codes import BadInput, NotConverged
+from gary.cli.options import AsJson, client, split_source
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.identity import is_one_off_name
 from gary.operations import Operation
@@ -30,12 +31,7 @@ Targets = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary stop shop", "gary stop shop/web shop/worker"))(stop)
-    app.command(epilog=example("gary start shop", "gary start shop/web"))(start)
-
-
-@reports_errors
+@subcommand("gary stop shop", "gary stop shop/web shop/worker")
 def stop(
     context: typer.Context,
     targets: Targets,
@@ -64,7 +60,7 @@ def stop(
         print_stdout(f"stopped {', '.join(f'{app}/{service}' for service in services) or app}")
 
 
-@reports_errors
+@subcommand("gary start shop", "gary start shop/web")
 def start(
     context: typer.Context,
     targets: Targets,

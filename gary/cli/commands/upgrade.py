@@ -5,16 +5,12 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary upgrade", "gary upgrade --finish"))(upgrade)
-
-
-@reports_errors
+@subcommand("gary upgrade", "gary upgrade --finish")
 def upgrade(
     context: typer.Context,
     finish: Annotated[

@@ -3,16 +3,13 @@
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import AgentUnreachable, reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary version"))(version)
-
-
-@reports_errors
+@subcommand("gary version")
 def version(context: typer.Context, as_json: AsJson = False) -> None:
     """Show the versions of the CLI and of the agent."""
     from gary import __version__

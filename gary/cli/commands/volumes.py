@@ -5,16 +5,12 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary volumes --sizes", "gary volumes --remove shop_data"))(volumes)
-
-
-@reports_errors
+@subcommand("gary volumes --sizes", "gary volumes --remove shop_data")
 def volumes(
     context: typer.Context,
     sizes: Annotated[

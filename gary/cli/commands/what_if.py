@@ -4,16 +4,12 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, progress_message, show
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command("what-if", epilog=example("gary what-if", "gary what-if node-2", "gary what-if --zone rack-1"))(what_if)
-
-
-@reports_errors
+@subcommand("gary what-if", "gary what-if node-2", "gary what-if --zone rack-1")
 def what_if(
     context: typer.Context,
     nodes: Annotated[

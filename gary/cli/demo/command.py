@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from gary import operations as ops
-from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
-from gary.cli.options import AsJson, example
+from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput
+from gary.cli.options import AsJson
+from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.errors import CommandError
 
@@ -31,11 +32,7 @@ STAGE_TIMEOUT_S = 60.0
 POLL_INTERVAL_S = 0.1
 
 
-def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary demo", "gary demo --runtime process", "gary demo --dashboard"))(demo)
-
-
-@reports_errors
+@subcommand("gary demo", "gary demo --runtime process", "gary demo --dashboard")
 def demo(
     runtime: Annotated[
         str | None,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import io
 import json
 import os
@@ -26,7 +25,7 @@ from typer.testing import CliRunner
 from gary import __version__
 from gary.cli import terminal
 from gary.cli.app import app
-from gary.cli.command_table import MODULES
+from gary.cli.command_table import MODULES, declared_in
 from gary.cli.deploy_wait import (
     AGENT_DOWN_TIMEOUT_S,
     STALL_TIMEOUT_S,
@@ -46,6 +45,7 @@ from gary.cli.output.replica_table import displayed_slots, problem_lines
 from gary.cli.output.status import status_page
 from gary.cli.output.tables import TextTable
 from gary.cli.reference import reference
+from gary.cli.subcommands import Group
 from gary.config import decode
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -881,10 +881,12 @@ def test_a_short_command_collects_no_garbage_from_its_start_to_its_exit() -> Non
 
 
 def test_the_table_has_every_command_that_a_module_registers() -> None:
-    registered = typer.Typer()
+    registered = {"demo"}
     for file in (REPOSITORY / "gary/cli/commands").glob("[a-z]*.py"):
-        importlib.import_module(f"gary.cli.commands.{file.stem}").add_to(registered)
-    assert {*typer.main.get_group(registered).commands, "demo"} == MODULES.keys()
+        declared = declared_in(f"gary.cli.commands.{file.stem}")
+        nested = [each for group in declared.values() if isinstance(group, Group) for each in group.subcommands]
+        registered |= {name for name, each in declared.items() if each not in nested}
+    assert registered == MODULES.keys()
 
 
 @pytest.mark.parametrize("group", ["", "network", "notify", "secret"])
