@@ -1,8 +1,11 @@
-"""File system checks that behave the same on every Python version."""
+"""File system operations that the standard library lacks, or that differ between Python versions."""
 
 from __future__ import annotations
 
 import errno
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 
@@ -21,3 +24,17 @@ def exists(path: Path) -> bool:
     except ValueError:  # A path with a null byte cannot exist.
         return False
     return True
+
+
+@contextmanager
+def closing_descriptor(descriptor: int) -> Iterator[int]:
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def flush(path: Path) -> None:
+    """Sync a file to disk. For a directory, this makes its new and renamed entries durable. Raises ``OSError``."""
+    with closing_descriptor(os.open(path, os.O_RDONLY)) as descriptor:
+        os.fsync(descriptor)

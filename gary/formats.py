@@ -63,7 +63,3 @@ it."""
 def last_version_without(format: int) -> str:
     """Return the last release that cannot read ``format``, for messages about outdated nodes."""
     return INTRODUCED_IN[min(each for each, since in INTRODUCED_IN.items() if since == INTRODUCED_IN[format]) - 1]
-
-
-OLDER: Final = last_version_without(READS)
-"""The last release with an older format. A message about a specific feature uses ``last_version_without`` instead."""

@@ -20,6 +20,7 @@ from typing import Final
 
 from gary.child_processes import ServerSupervisor, connect_to
 from gary.cluster_socket.base import CONTROL_NAME, COUNTERS, Listing
+from gary.filesystem import closing_descriptor
 
 SOCKET_NAME: Final = "docker.sock"
 
@@ -105,8 +106,5 @@ class _SocketSupervisor(ServerSupervisor):
         """Create the directory, and yield a path to it that fits into a socket address, however long its own is."""
         self._path.parents[1].mkdir(0o700, exist_ok=True)
         self._path.parent.mkdir(0o700, exist_ok=True)
-        directory = os.open(self._path.parent, os.O_PATH)
-        try:
+        with closing_descriptor(os.open(self._path.parent, os.O_PATH)) as directory:
             yield f"/proc/self/fd/{directory}"
-        finally:
-            os.close(directory)

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, cast
 
+from gary.filesystem import closing_descriptor, flush
 from gary.mounts.errors import MountError
 from gary.syscalls import syncfs
 
@@ -144,7 +145,7 @@ def unpack(
     """
     directories: dict[str, Permissions] = {}
     count = 0
-    with _open_archive(source) as archive, _open_directory(path.parent) as parent:
+    with _open_archive(source) as archive, closing_descriptor(os.open(path.parent, os.O_DIRECTORY)) as parent:
         for count, entry in enumerate(_entries(archive), 1):
             progress(entry.offset)
             target = _target(path, entry)
@@ -164,7 +165,7 @@ def unpack(
         if not count:
             raise tarfile.ReadError("the archive is empty")
         for target, permissions in reversed(directories.items()):
-            with _open_directory(target) as directory:
+            with closing_descriptor(os.open(target, os.O_DIRECTORY)) as directory:
                 set_permissions(target, permissions, is_written=is_written)
                 if count <= FLUSHED_SINGLY_MAX:
                     os.fsync(directory)
@@ -236,18 +237,3 @@ def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
         elif not entry.issym() and not entry.isfile():
             raise tarfile.ReadError(f"entry {entry.name[:80]!r} is not a file, directory or symbolic link")
         yield entry
-
-
-def flush(directory: Path) -> None:
-    """Sync the directory's entries to disk with ``fsync``."""
-    with _open_directory(directory) as descriptor:
-        os.fsync(descriptor)
-
-
-@contextmanager
-def _open_directory(directory: Path | str) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_DIRECTORY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)

@@ -20,12 +20,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from gary.filesystem import exists
+from gary.filesystem import exists, flush
 from gary.mounts.archives import (
     Archive,
     Permissions,
     atomic_create,
-    flush,
     remove,
     restore_permissions,
     set_permissions,

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import assert_never
 
 from gary.errors import StorageFailed
+from gary.filesystem import flush
 from gary.formats import FIRST, READS
 from gary.storage.base import (
     ADVICE,
@@ -154,7 +155,7 @@ def make_private(directory: Path) -> None:
             reason = "other users have access to this directory and its files, and the agent would lock them out"
             raise OSError(f"{reason}; use a dedicated state directory, such as {directory / 'gary'}")
     directory.chmod(0o700)
-    _sync_directory(directory.parent)
+    flush(directory.parent)
 
 
 def _execute(connection: sqlite3.Connection, write: Write) -> None:
@@ -344,17 +345,8 @@ def _set_aside(path: Path) -> tuple[str, ...]:
         with contextlib.suppress(FileNotFoundError):
             Path(f"{path}{suffix}").rename(f"{target}{suffix}")
             names.append(f"{target.name}{suffix}")
-    _sync_directory(path.parent)
+    flush(path.parent)
     return tuple(names)
-
-
-def _sync_directory(directory: Path) -> None:
-    """Flush a directory to disk, which makes new and renamed entries in it durable."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _explain(path: Path, error: Exception) -> str:

@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from gary.filesystem import flush
 from gary.transfer.archives import ArchiveError, layers_of
 from gary.transfer.base import Blob, Content
 from gary.transfer.errors import DiskFull, TransferFailed
@@ -104,11 +105,7 @@ class Store:
         """Sync the blobs of ``content`` to disk, so they survive a power loss. Other nodes will rely on this copy."""
         blobs = [self.path(deployment, digest) for digest in self.digests(deployment, content)]
         for path in (*blobs, self.directory(deployment), self.root):
-            descriptor = os.open(path, os.O_RDONLY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            flush(path)
 
     def size_bytes(self, deployment: str, digest: str) -> int:
         """Return how many bytes of the blob are on disk, including a partial download."""

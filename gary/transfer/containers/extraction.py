@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
+from gary.filesystem import closing_descriptor
 from gary.transfer.errors import TransferFailed
 
 BUFFER_BYTES: Final = 2**16
@@ -32,7 +33,7 @@ def extract(
     An empty ``source`` is the root directory. With an empty ``name``, the contents go into ``directory`` itself.
     """
     try:
-        with _closing(os.open(directory, _DIRECTORY)) as root:
+        with closing_descriptor(os.open(directory, _DIRECTORY)) as root:
             extraction = _Extraction(root, source, name, keeps_owners=keeps_owners)
             with tarfile.open(fileobj=stream, mode="r|", bufsize=BUFFER_BYTES) as archive:
                 while (entry := archive.next()) is not None:
@@ -103,7 +104,7 @@ class _Extraction:
                 os.chown(name, entry.uid, entry.gid, dir_fd=parent, follow_symlinks=False)
         elif entry.isfifo():
             os.mkfifo(name, 0o600, dir_fd=parent)
-            with _closing(os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW, dir_fd=parent)) as fifo:
+            with closing_descriptor(os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW, dir_fd=parent)) as fifo:
                 self._set_attributes(fifo, entry)
         else:
             data = archive.extractfile(entry)
@@ -148,11 +149,3 @@ def _open_directory(name: str, parent: int) -> int:
         if error.errno in (errno.ELOOP, errno.ENOTDIR):
             raise OSError(errno.ENOTDIR, "a directory cannot replace a file or a symbolic link", name) from None
         raise
-
-
-@contextlib.contextmanager
-def _closing(descriptor: int) -> Iterator[int]:
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
