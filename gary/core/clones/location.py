@@ -7,7 +7,7 @@ from typing import Final
 
 import msgpack
 
-from gary.core.stored.stored_records import unpack
+from gary.core.stored.stored_records import unpack_or_none
 from gary.storage.base import PutRecord, Stored, Table, Write
 
 WAITING: Final = "waiting"
@@ -51,11 +51,7 @@ class LocationRecord:
 
 def read_location(stored: Stored) -> LocationRecord | None:
     """Return the record, or None if it is missing or unreadable. Gary 0.14 does not write it."""
-    try:
-        value = unpack(stored.records[Table.NODE].get(_KEY, b""))
-    except ValueError:
-        return None
-    match value:
+    match unpack_or_none(stored.records[Table.NODE].get(_KEY, b"")):
         case [
             [str(), str(), str(), str(), *_] as at,
             bool(was_local),

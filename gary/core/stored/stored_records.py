@@ -63,6 +63,14 @@ def unpack(data: bytes) -> object:
         raise ValueError("invalid stored record: expected msgpack") from error
 
 
+def unpack_or_none(data: bytes) -> object:
+    """Like ``unpack``, for a record that the agent can start without. None matches no record's shape."""
+    try:
+        return unpack(data)
+    except ValueError:
+        return None
+
+
 def _put(table: Table, name: str, value: object) -> PutRecord:
     return PutRecord(table, name, msgpack.packb(value))
 
@@ -90,10 +98,7 @@ def read_node(records: Records) -> NodeRecords:
 
 
 def _read_number(raw: bytes) -> int:
-    try:
-        value = unpack(raw)
-    except ValueError:
-        return 0
+    value = unpack_or_none(raw)
     return value if isinstance(value, int) else 0
 
 
@@ -111,11 +116,7 @@ def put_epoch(epoch: int) -> Write:
 
 def read_host_boot(records: Records) -> tuple[str, int, int] | None:
     """Return the kernel boot id at the last agent start, the host epoch (see ``Boot``), and that start's epoch."""
-    try:
-        value = unpack(records.get(_HOST_BOOT, b""))
-    except ValueError:
-        return None
-    match value:
+    match unpack_or_none(records.get(_HOST_BOOT, b"")):
         case [str(boot_id), int(host_epoch), int(epoch), *_] if 0 <= host_epoch <= epoch:
             return boot_id, host_epoch, epoch
     return None
@@ -175,10 +176,7 @@ def drop_peer(node: NodeId) -> Write:
 
 def read_peer_names(records: Records) -> dict[NodeId, str]:
     """Return the stored name of each peer, by node id. The result is empty if the record is unreadable."""
-    try:
-        value = unpack(records.get(_PEER_NAMES, b""))
-    except ValueError:
-        return {}
+    value = unpack_or_none(records.get(_PEER_NAMES, b""))
     names = {}
     for entry in value if isinstance(value, list) else ():
         match entry:
@@ -193,10 +191,7 @@ def put_peer_names(names: Mapping[NodeId, str]) -> Write:
 
 def read_tombstone(raw: bytes) -> tuple[str, ...]:
     """Decode the ids of a deployment's removed instances. The result is empty if the record is unreadable."""
-    try:
-        value = unpack(raw)
-    except ValueError:
-        return ()
+    value = unpack_or_none(raw)
     return tuple(item for item in value if isinstance(item, str)) if isinstance(value, list) else ()
 
 
@@ -206,11 +201,7 @@ def put_tombstone(deployment: DeploymentId, instances: Iterable[str]) -> PutReco
 
 def read_waiting(raw: bytes) -> tuple[str, bytes] | None:
     """Decode the generation and spec of a pending deploy, or return None if there is none."""
-    try:
-        value = unpack(raw)
-    except ValueError:
-        return None
-    match value:
+    match unpack_or_none(raw):
         case [str(generation), bytes(spec), *_]:
             return generation, spec
     return None
@@ -231,10 +222,7 @@ def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
     """Return the stored volume locations by deployment, each as the fields of a ``Home``."""
     found: dict[DeploymentId, list[HomeFields]] = {}
     for deployment, raw in _under(_HOMES, records):
-        try:
-            homes = unpack(raw)
-        except ValueError:
-            continue
+        homes = unpack_or_none(raw)
         for home in homes if isinstance(homes, list) else ():
             match home:
                 case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *later]:
@@ -271,11 +259,7 @@ def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFi
     """Return the stored container failures by deployment and replica, each as the fields of a ``Failure``."""
     found: dict[tuple[DeploymentId, Slot], FailureFields] = {}
     for name, raw in _under(_FAILURE, records):
-        try:
-            fields = unpack(raw)
-        except ValueError:
-            continue
-        match fields:
+        match unpack_or_none(raw):
             case [
                 str(run),
                 str(generation),
@@ -373,11 +357,7 @@ def read_invitations(records: Records) -> Iterator[tuple[str, int, int, bool, tu
     is revoked.
     """
     for id, raw in _under(_INVITATION, records):
-        try:
-            fields = unpack(raw)
-        except ValueError:
-            continue
-        match fields:
+        match unpack_or_none(raw):
             case [int(uses_max), int(expires_s), bool(vouches), list(admitted), bool(is_revoked), *_]:
                 yield id, uses_max, expires_s, vouches, tuple(filter(is_node_id, admitted)), is_revoked
 
