@@ -63,7 +63,7 @@ class Gossip:
         here = self._here
         for effect in effects:
             if isinstance(effect, (Send, SetTimer, CancelTimer)):  # The most common case.
-                here.emit_one(effect)
+                here.emit([effect])
                 continue
             match effect:
                 case Deliver(sender, payload):

@@ -259,9 +259,6 @@ class Node:
     def emit(self, effects: Sequence[Effect]) -> None:
         self._effects.extend(effects)
 
-    def emit_one(self, effect: Effect) -> None:
-        self._effects.append(effect)
-
     def take_effects(self) -> list[Effect]:
         """Return the effects emitted since the last call, in order."""
         effects, self._effects = self._effects, []
@@ -627,12 +624,7 @@ class Node:
         If there are many, the rest follow with the next inputs, so that this node keeps answering probes.
         """
         if not self._touched:
-            self.secrets.consider()
-            self.supply.consider()
-            self.backups.consider()
-            self.moves.consider()
-            self.replicator.consider()
-            self.addresses.consider()
+            self._consider_managers()
         elif len(self._touched) > BURST_DEPLOYMENTS:
             factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
             if factor >= self.burst_factor:
@@ -649,17 +641,20 @@ class Node:
                 deployment.evaluate_soon(self.clock.now)
             if not self._touched or not remaining:
                 self.shared_networks.consider()
-                self.secrets.consider()
-                self.supply.consider()
-                self.backups.consider()
-                self.moves.consider()
-                self.replicator.consider()
-                self.addresses.consider()
+                self._consider_managers()
         if not self._touched:
             self.networks.consider()
         elif not self._is_continuing:
             self._is_continuing = True
             self.clock.after(0.0, self._continue_evaluating)
+
+    def _consider_managers(self) -> None:
+        self.secrets.consider()
+        self.supply.consider()
+        self.backups.consider()
+        self.moves.consider()
+        self.replicator.consider()
+        self.addresses.consider()
 
     def _continue_evaluating(self, now: float) -> None:
         self._is_continuing = False

@@ -42,7 +42,7 @@ class OriginalWatch:
     def ask(self) -> None:
         here = self._here
         for number, address in enumerate(self._record.former if self._record else ()):
-            here.emit_one(Send(Peer(here.node, address), Lane.PROBE, inquiry(here.node, here.swim.address, number)))
+            here.emit([Send(Peer(here.node, address), Lane.PROBE, inquiry(here.node, here.swim.address, number))])
 
     def received(self, frame: bytes) -> None:
         """Handle a frame from another process with this node's id."""

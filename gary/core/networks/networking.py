@@ -75,7 +75,6 @@ class Networking:
         self.space: IPv4Network = settings.network_range
         self.failure = ""
         self._clock = clock
-        self._conditions = conditions
         self._cluster = cluster
         self._swim = swim
         self._questions = questions
