@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 
 from gary.core.commands.command import Json
-from gary.core.commands.replies.status_json import Naming
 from gary.core.deployments.containers.dependencies import awaited
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.problems import Naming
 from gary.core.deployments.jobs.run_records import Run, RunResult
 from gary.core.deployments.jobs.scheduled_runs import current_record, due_at_s, is_paused, recent_runs, result_of
 from gary.core.deployments.scheduling.assignment import current_slots

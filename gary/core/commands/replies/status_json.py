@@ -8,8 +8,8 @@ is shown as unknown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
 from typing import Any
 
 from gary import frozen_text
@@ -24,7 +24,7 @@ from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.health.problems import is_completed_and_unassigned, is_left_over
+from gary.core.deployments.health.problems import Naming, is_completed_and_unassigned, is_left_over
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
@@ -50,7 +50,6 @@ from gary.spec import DEFAULT_NETWORK, Pin
 from gary.spec.external import PREFIX, external_files
 from gary.spec.stops import as_started, is_stopped
 
-Naming = Callable[[NodeId], str]
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
 UNASSIGNED_LISTED_MAX = 20
 
@@ -112,15 +111,7 @@ def report(
                 "id": container.id,
                 "state": container.state.value,
                 "restarts": restart_states.get(container.labels.slot, RestartState()).restarts,
-                "ports": [
-                    {
-                        "container_port": port.container_port,
-                        "protocol": port.protocol,
-                        "host_ip": port.host_ip,
-                        "host_port": port.host_port,
-                    }
-                    for port in container.ports
-                ],
+                "ports": [asdict(port) for port in container.ports],
             }
             for container in updates.current_container_first(state, view.node, containers)
         ],
@@ -416,9 +407,7 @@ def status(
 
 
 def _pin(pin: Pin) -> Json:
-    variants = [
-        {"platform": variant.platform, "id": variant.id, "size_bytes": variant.size_bytes} for variant in pin.variants
-    ]
+    variants = [asdict(variant) for variant in pin.variants]
     return {"origin": pin.origin.value, "digest": pin.digest, "variants": variants}
 
 
