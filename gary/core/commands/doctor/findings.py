@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from enum import StrEnum
 
 
@@ -29,13 +29,7 @@ class Finding:
     remedy: str = ""
 
     def to_json(self) -> dict[str, object]:
-        return {
-            "check": self.check,
-            "verdict": self.verdict.value,
-            "what": self.what,
-            "why": self.why,
-            "remedy": self.remedy,
-        }
+        return {**asdict(self), "verdict": self.verdict.value}
 
 
 def worst(verdicts: Iterable[Severity]) -> Severity:
