@@ -80,29 +80,15 @@ def report(content: DeploymentContent) -> Json:
     return {"content": by_key} if by_key else {}
 
 
-def images(
-    state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
-) -> list[Json]:
-    """Return a status row for each image of the current spec, with the nodes that have the image.
-
-    A node has a public image if it has any platform variant. For other images, it must have all variants.
-    """
-    return _copies(state, view, names, reports, of_images=True)
-
-
-def large_files(
-    state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
-) -> list[Json]:
-    """Return a status row for each secret, config or bind mount that is too large to embed in the document.
-
-    Each row lists the nodes that have the file.
-    """
-    return _copies(state, view, names, reports, of_images=False)
-
-
-def _copies(
+def copies(
     state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json], *, of_images: bool
 ) -> list[Json]:
+    """Return a status row for each image of the current spec, or else for each large file, with the nodes that have it.
+
+    A large file is a secret, config or bind mount that is too large to embed in the document. A node has a public image
+    if it has any platform variant. For other images, it must have all variants.
+    """
+
     def row(artifact: Artifact) -> Json:
         is_public = artifact.origin is Origin.PUBLIC
         counts = any if is_public else all

@@ -68,12 +68,12 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
     return {
         **status,
         **verdict(here, deployment, surveys),
-        "images": content.images(state, view, names, reports),
+        "images": content.copies(state, view, names, reports, of_images=True),
         "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
         "schedules": schedules(state, view, names, here.clock.wall_s()),
         **backup_status(state, here.clock.wall_s(), names),
         **({"replication": GroupJson(here, deployment).groups(surveys)} if surveys else {}),
-        "large_files": content.large_files(state, view, names, reports),
+        "large_files": content.copies(state, view, names, reports, of_images=False),
         "networks": networks.overview(state, here.networks.shared(state)),
         "without_network": networks.hosts_without(state.services.values(), networked, here.cluster),
         "one_offs": [
