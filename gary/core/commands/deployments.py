@@ -380,8 +380,7 @@ async def _create(
     now = here.clock.now
     check_change(command, State(), spec)
     _check_downgrade_possible(here, spec, formats.FIRST, command)
-    planned = _planned(spec.name, id, None, spec)
-    planned["without_network"] = _hosts_without_network(here, spec)
+    planned = _planned(here, id, None, spec)
     planned["warnings"] = _warnings(here, spec, None, command, seeding)
     planned["notes"] += _notes_on_unreachable_data(here, id)
     _add_mount_notes(seeding, planned)
@@ -424,14 +423,6 @@ def _plan_replication(
     waiting = {*seeding.waiting, *bound}
     planned["host_loss"] = deploy_replication.host_loss(spec, rooms, waiting)
     planned["address_changes"] = deploy_warnings.changing_addresses(spec, rooms, waiting)
-
-
-def _hosts_without_network(here: CommandedNode, spec: Spec) -> list[str]:
-    """Return the names of the hosts without private networks, if the services of ``spec`` need such a network.
-
-    All live hosts are considered, because the replicas have not been placed yet.
-    """
-    return networks.hosts_without(spec.services, here.cluster.alive, here.cluster)
 
 
 def _max_rooms(here: CommandedNode, state: State | None) -> list[AvailableResources]:
@@ -536,8 +527,7 @@ async def _write(
     spec = without_used_directories(state, spec)
     is_new = _differs(state.spec, spec) or state.is_failing
     number = state.number(state.effective) + is_new
-    planned = {**_planned(spec.name, deployment.id, state.spec, spec), "generation": number, **(plan or {})}
-    planned["without_network"] = _hosts_without_network(here, spec)
+    planned = {**_planned(here, deployment.id, state.spec, spec), "generation": number, **(plan or {})}
     planned["warnings"] = [*planned.get("warnings", ()), *_warnings(here, spec, state, command, seeding)]
     planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
     _add_mount_notes(seeding, planned)
@@ -706,17 +696,19 @@ def _refusing_bad_specs(added: str = "the restart label") -> Iterator[None]:
         raise CommandError(ErrorCode.BAD_REQUEST, message, "nothing was changed") from error
 
 
-def _planned(name: str, id: DeploymentId, old: Spec | None, new: Spec) -> Json:
+def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec) -> Json:
     changes = [
         {"service": change.service, "action": change.action.value, "detail": change.detail}
         for change in specs.changes(old, new)
     ]
     return {
-        "name": name,
+        "name": new.name,
         "id": id,
         "generation": 1,
         "created": old is None,
         "changes": changes,
         "notes": unshared_data_notes(old, new) + deploy_notes(old, new),
         "durable_on": [],
+        # All live hosts are considered, because the replicas have not been placed yet.
+        "without_network": networks.hosts_without(new.services, here.cluster.alive, here.cluster),
     }
