@@ -7,6 +7,7 @@ from gary.core.commands.problem_json import verdict
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import DeploymentId, Slot
 from simulations.checkers.base import Checker
+from simulations.checkers.expected import replica_slots
 from simulations.cluster import Cluster
 
 
@@ -43,8 +44,10 @@ class Problems(Checker):
 
 def _broken_replica(agent: Agent, state: State) -> Slot | None:
     """Return a replica that no live node runs or starts, as far as ``agent`` knows. One that has ended is excused."""
-    for slot in state.current_replicas:
-        live = (promise for promise in state.active_promises.get(slot, ()) if promise.node in agent.alive)
-        if slot not in state.last_terminal_statuses and all(each.state is PromiseState.FAILING for each in live):
+    assert state.spec is not None
+    ended = {status.slot for status in state.endings}
+    for slot in replica_slots(state.spec):
+        live = {promise.state for promise in state.by_slot.get(slot, ()) if promise.node in agent.alive}
+        if slot not in ended and live <= {PromiseState.FAILING, PromiseState.WITHDRAWN}:
             return slot
     return None

@@ -114,7 +114,7 @@ class Member:
         self.replicator = SimpleNamespace(
             look_soon=lambda id: None,
             is_reclaiming=lambda deployment, slot: False,
-            failures=lambda id: {},
+            health=lambda id: (),
             reasons_to_stop=lambda id: {},
             lack=lambda *_: None,
             mounts=lambda *_: None,

@@ -32,6 +32,8 @@ DECODERS = {
     *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot"),
 }
 """The only functions of the product that checkers may import. They convert data or build names."""
+REPORTS = {"verdict"}
+"""What the product tells users. A checker compares that with its own expectation."""
 LOOKUPS = {"spec", "effective", "name", "value", "service", "promise", "promises_of", "by_slot"}
 IDENTITY_OF_VERSIONS = {"fingerprints", "is_current", "rolled_back"}
 """Checkers follow updates by these. ``Promises`` and ``Acknowledged`` check the outcome against images and commands."""
@@ -52,7 +54,9 @@ def decision_code_in(source):
             decides = node.module.startswith("gary.core.deployments") and node.module not in DATA_MODULES
             for alias in node.names:
                 kind = type(getattr(importlib.import_module(node.module), alias.name, ast)).__name__
-                if decides or (kind.endswith(("function", "module", "wrapper")) and alias.name not in DECODERS):
+                if decides or (
+                    kind.endswith(("function", "module", "wrapper")) and alias.name not in DECODERS | REPORTS
+                ):
                     found.append(alias.name)
         elif isinstance(node, ast.Attribute) and node.attr in {*DECIDED_BY_STATE, "situation", "view"}:
             owner = ast.unparse(node.value).rpartition(".")[2]
