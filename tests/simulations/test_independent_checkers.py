@@ -93,7 +93,10 @@ def test_a_product_that_wants_one_replica_too_few_fails_the_run(monkeypatch):
         'for = "5s"\nhosts = [{ count = 3 }]\ndeployments = [{ replicas = 4 }]\nexpect = { whole-within = "5s" }\n'
     )
     result = Run(Source("four.toml", scenario).read()).run_to_completion()
-    assert [finding.said.startswith("web/4 has 0 running containers") for finding in result.findings] == [True]
+    unreported = {finding.said for finding in result.findings if finding.check == "problems"}
+    assert {said.rpartition(", ")[2] for said in unreported} == {"although web/4 does not run"}
+    others = [finding.said for finding in result.findings if finding.said not in unreported]
+    assert [said.startswith("web/4 has 0 running containers") for said in others] == [True]
 
 
 def test_a_global_service_is_expected_on_the_hosts_that_meet_its_constraints():
