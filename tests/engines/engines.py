@@ -205,7 +205,7 @@ class Engine:
     def hang(self) -> None:
         """Freeze ``dockerd`` until ``go_on`` is called. Its containers keep running."""
         assert self._process is not None, "the engine is not running"
-        self._process.send(signal.SIGSTOP)
+        self._process.freeze()
 
     def go_on(self) -> None:
         assert self._process is not None, "the engine is not running"

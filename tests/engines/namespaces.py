@@ -182,6 +182,12 @@ class Process:
         if number is signal.SIGCONT:
             self._entering.send_signal(number)  # nsenter stops with its child, and must resume to see it exit
 
+    def freeze(self) -> None:
+        """Stop the daemon. On a busy machine, its threads answer requests for a moment after the signal."""
+        self.send(signal.SIGSTOP)
+        if self.pid is not None:  # nsenter stops once all threads of its child have.
+            os.waitid(os.P_PID, self._entering.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
     def wait(self, timeout_s: float) -> int:
         """Wait for the daemon to exit. Raises ``subprocess.TimeoutExpired``."""
         return self._entering.wait(timeout_s)

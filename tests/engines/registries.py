@@ -89,7 +89,7 @@ class Registry:
     def hang(self) -> None:
         """Freeze the registry, so that connections are accepted but get no response."""
         assert self._process is not None, "the registry is not running"
-        self._process.send(signal.SIGSTOP)
+        self._process.freeze()
 
     def publish(self, images: Mapping[str, Sequence[bytes]], name: str) -> str:
         """Upload an image as buildx does (an index, an attestation and compressed layers), and return its full name.
