@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from gary.core.deployments.networks.address_holds import HoldState
 from gary.identity import DeploymentId, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, Service
@@ -20,7 +21,10 @@ class AddressHolders(Checker):
     def judge(self, cluster: Cluster) -> Iterator[str]:
         users: dict[str, list[tuple[DeploymentId, Service]]] = {}
         for id, states in states_by_deployment(cluster).items():
-            spec = next(iter(states.values())).spec
+            state = next(iter(states.values()))
+            spec, claiming = state.spec, {hold.node for hold in state.holds if hold.state is HoldState.CLAIMING}
+            if unfinished := [host for host in cluster.live() if host.node in claiming]:
+                yield f"the claim command has not finished on {_names(unfinished)}"
             for service in () if spec is None else spec.services:
                 for address in service.floating_addresses if service.replicas or service.mode is Mode.GLOBAL else ():
                     users.setdefault(address, []).append((id, service))
