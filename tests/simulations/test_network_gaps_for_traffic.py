@@ -128,6 +128,21 @@ def test_an_address_serves_soon_after_a_gap(is_everywhere: bool, gap_s: float, w
     assert containers(site.cluster) == before
 
 
+def test_a_host_that_returns_leaves_the_address_to_a_holder_that_it_has_not_heard_from_yet() -> None:
+    site = Site(seed=3)
+    holder = site.deploy(service(replicas=3))
+    cluster, (late, third) = site.cluster, site.others(holder)
+    cluster.lan.is_never_cut = True  # As with a link that is down, it cannot take the address meanwhile.
+    cluster.cut(late)
+    cluster.run(25.0)
+    cluster.partition([late, third], [holder])
+    assert late.agent is not None
+    site.wait(lambda: third.node in late.agent.alive, 5.0)
+    cluster.run(0.3)
+    cluster.heal()
+    assert site.servers_during(10.0) == [holder]
+
+
 def test_the_address_leaves_a_container_that_has_exited_while_its_engine_hangs() -> None:
     site = Site()
     holder, cluster = site.deploy(), site.cluster

@@ -46,6 +46,8 @@ CLAIM_DELAY_S = 1.5
 """How long a holder must be down before another node runs the claim command. On a LAN, a probe replaces this wait."""
 DOUBT_S = 10.0
 """How long a holder must be down before it loses the address, if its host may well be serving."""
+CATCH_UP_S = 3.0
+"""How long a node that was cut off leaves the address to a live holder. Its view is out of date at first."""
 
 
 def addresses_to_manage(state: State, node: NodeId) -> list[str]:
@@ -81,6 +83,8 @@ class Holder:
         self._wanted_since: float | None = None
         self._doubt_until = -math.inf
         """Until when it may turn out that the holder which this node replaced is up, and this node is cut off."""
+        self._majority_since: float | None = -math.inf
+        """Since when this node reaches at least half of the members again, or None if it may be cut off."""
         self._rival_since: float | None = None
         self._rivals: object = None
         """The live members and their entries when the address was last announced."""
@@ -113,6 +117,10 @@ class Holder:
             self._release()
             return
         state, view = deployment.state, deployment.view()
+        if majority_margin(state, view) < 0:
+            self._majority_since = None
+        elif self._majority_since is None:
+            self._majority_since = self._node.clock.now
         if self._hold.state is HoldState.HELD:
             self._keep(deployment, state, view)
         elif self._may_take(deployment, state, view):
@@ -148,7 +156,7 @@ class Holder:
     def _may_take(self, deployment: Deployment, state: State, view: ClusterView) -> bool:
         """Whether it is this node's turn to try. It ends its attempt if it is no candidate, or a better one claims."""
         here, holder = self._node, live_holder(state, view, self._address)
-        is_informed = deployment.replication.is_synced_with_all and (not holder or here.cluster.profile(holder.node))
+        is_informed = deployment.replication.is_synced_with_all and (not holder or self._knows_about(holder.node))
         order = successors(state, view, self._address) if is_informed else []
         before = list(takewhile(lambda node: node != here.node, order))
         if here.node not in order or self._is_claimed_by(before, state, view):
@@ -160,6 +168,11 @@ class Holder:
         if self._wanted_since is None:
             self._wanted_since = here.clock.now
         return self._is_due(self._wanted_since + len(before) * RANK_DELAY_S * here.pace)
+
+    def _knows_about(self, holder: NodeId) -> bool:
+        here, since = self._node, self._majority_since
+        has_caught_up = since is None or self._is_due(since + CATCH_UP_S * here.pace)
+        return has_caught_up and here.cluster.profile(holder) is not None
 
     def _is_claimed_by(self, nodes: list[NodeId], state: State, view: ClusterView) -> bool:
         holds = valid_holds(state, view, self._address)
@@ -174,6 +187,8 @@ class Holder:
         here, has_holder = self._node, live_holder(state, view, self._address) is not None
         lost = None if has_holder else lost_holder(state, view, self._address)
         down_at = math.inf if lost is None else here.cluster.missing_since(lost.node)
+        if self._majority_since is not None:  # Before that, this node could not have heard the holder.
+            down_at = max(down_at, self._majority_since)
         has_majority = majority_margin(state, view) > 0
         may_serve = lost is not None and lost.node in view.awaited | view.answering
         if self._is_taken():
