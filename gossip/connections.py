@@ -4,7 +4,7 @@
 until a connection exists and its flow control window is open. A connection carries both directions, whichever side
 dialled. Everything runs on the event loop's thread except ``Link.dial``, which blocks a ``Dialler`` thread. There is no
 periodic timer: timers run only during a dial or a handshake, before a duplicate connection is closed, to retry a
-send, and while data is unacknowledged (``gossip.recovery``).
+send, and while data is unacknowledged (``gossip.stalls``).
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Set
-from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol
 
 from gossip import framing, recovery
 from gossip.dialler import DIAL_TIMEOUT_S, Dial, Dialler, split_address
 from gossip.errors import BadFrame, TransportError
-from gossip.framing import Batch, Flow, Hello
+from gossip.framing import Batch, Hello
+from gossip.pipes import Link, Pipe
+from gossip.stalls import Stalls
 from gossip.tcp_sockets import TcpState
 from gossip.traffic import Traffic
 from gossip.transport import (
@@ -65,87 +65,6 @@ _NO_HELLO = f"{NOT_GARY}: the peer did not send a handshake message"
 _CLOSED_BEFORE_HELLO = f"{NOT_GARY}: the peer {PEER_CLOSED} before sending its handshake message"
 
 
-@dataclass(slots=True, eq=False)
-class Pipe:
-    """The state of one connection (a pipe, in nng's terms).
-
-    ``proven`` is the node id in the peer's TLS certificate. ``peer`` is set once the peer's hello message has arrived.
-    """
-
-    id: int
-    dialer: int
-    dial: Dial | None
-    heard: float
-    used: float
-    proven: str | None
-    peer: Peer | None = None
-    instance: bytes = b""
-    keys: tuple[Peer, ...] = ()
-    flow: Flow = field(default_factory=Flow)
-    full_since: float | None = None
-    timer: asyncio.TimerHandle | None = None
-    retiring: bool = False
-    farewell: bytes = b""
-    """The expulsion notice to send if the peer is an expelled node. That node receives no other frame."""
-    unconfirmed: deque[tuple[Peer, tuple[bytes, ...]]] = field(default_factory=lambda: deque(maxlen=framing.WINDOW))
-    """The latest batches of frames, until TCP is known to have delivered them."""
-    stalled_since: float | None = None
-    redialled_at: float = 0.0
-
-    @property
-    def address(self) -> str:
-        """The address at which the peer can be dialled again, or an empty string."""
-        if self.dial is not None:
-            return self.dial.address
-        return "" if self.peer is None or self.peer.node.startswith(GUEST) else self.peer.address
-
-    @property
-    def name(self) -> str | None:
-        """The peer's node id, from its hello message or else its TLS certificate. None if it is not known yet."""
-        return self.proven if self.peer is None else self.peer.node
-
-
-class Link(Protocol):
-    """The socket operations that the connection pool needs. Connections and dialers have integer ids; dialer ids are
-    positive.
-    """
-
-    def receive(self) -> tuple[int, bytes] | None:
-        """Return the connection id and the bytes of the next received message, or None if no message is waiting."""
-
-    def transmit(self, pipe: int, data: bytes) -> bool:
-        """Send ``data`` on the connection ``pipe``. Return False if the send buffer is full. A closed connection drops
-        the data.
-        """
-
-    def close_pipe(self, pipe: int) -> None:
-        """Close the connection ``pipe``, if it is still open."""
-
-    def discard_unsent(self, pipe: int) -> None:
-        """Make sure that closing the connection ``pipe`` ends its retransmissions."""
-
-    def tcp_state(self, pipe: int) -> TcpState | None:
-        """Return the kernel's state of the connection ``pipe``, or None if it is unknown."""
-
-    def handshakes(self, dial: Dial) -> list[TcpState]:
-        """Return the states of the TCP connections to the target of ``dial`` that were not reported as added yet."""
-
-    def dialer_of(self, pipe: int) -> int:
-        """Return the id of the dialer that opened the connection ``pipe``, or -1 if it is inbound or unknown."""
-
-    def peer_name(self, pipe: int) -> str | None:
-        """Return the node id in the TLS certificate of the peer on the connection ``pipe``, or None without TLS."""
-
-    def create_dialer(self, host: str, port: int) -> int:
-        """Create a dialer for ``host`` and ``port`` without connecting; return its id. Raises ``TransportError``."""
-
-    def dial(self, dial: Dial) -> str | None:
-        """Connect, blocking the thread. Return None on success, or the reason if it fails or the dialer is closed."""
-
-    def close_dialer(self, dialer: int) -> None:
-        """Abort the connection attempt of ``dialer``, or close its connection. The dialer never reconnects."""
-
-
 class LaneConnections:
     """This node's connections and send queues for one lane (probe or bulk traffic).
 
@@ -179,8 +98,7 @@ class LaneConnections:
         self._dirty: dict[Peer, None] = {}
         self._credits_due: dict[int, Pipe] = {}
         self._flush_handle: asyncio.Handle | None = None
-        self._watched: dict[int, Pipe] = {}
-        self._check_handle: asyncio.Handle | None = None
+        self._stalls = Stalls(lane, link, self)
         self._draining = False
         self._held = False
         self._closed = False
@@ -214,7 +132,8 @@ class LaneConnections:
     def close(self) -> None:
         """Stop delivering frames, and cancel timers and dials. The caller closes the connections with the link."""
         self._closed = True
-        for handle in (self._flush_handle, self._check_handle, *(pipe.timer for pipe in self._pipes.values())):
+        self._stalls.close()
+        for handle in (self._flush_handle, *(pipe.timer for pipe in self._pipes.values())):
             if handle is not None:
                 handle.cancel()
         for dial in tuple(self._dials.values()):
@@ -303,7 +222,7 @@ class LaneConnections:
         if pipe is None:
             self._dial(peer)
             return
-        self._watch(pipe)
+        self._stalls.watch(pipe)
         while queue and pipe.flow.open:
             frames = _take_batch(queue)
             if not self._transmit(pipe, frames):
@@ -335,79 +254,24 @@ class LaneConnections:
             return False
         return self._loop.time() - pipe.full_since > STALL_LIMIT_S[self._lane]
 
-    # -- replacing stalled connections
+    # -- for ``Stalls``
 
-    def _watch(self, pipe: Pipe) -> None:
-        """Check ``pipe``, which is about to send, until its data is acknowledged.
+    def is_dialling(self, address: str) -> bool:
+        return address in self._dials
 
-        Probes are repeated, so their lane is watched only once a frame finds an earlier one unacknowledged. An idle
-        node therefore needs no timer.
-        """
-        state = None if pipe.id in self._watched else self._link.tcp_state(pipe.id)
-        if state is None:
-            return
-        if self._has_delivered(pipe, state):
-            pipe.unconfirmed.clear()
-        if state.is_sending or self._lane is Lane.BULK:
-            self._watched[pipe.id] = pipe
-            self._check_soon()
-
-    def _has_delivered(self, pipe: Pipe, state: TcpState) -> bool:
-        return not state.is_sending and self._loop.time() > pipe.used + recovery.WRITTEN_AFTER_S
-
-    def _check(self) -> None:
-        """Dial the peers of stalled connections in turn, and stop watching the connections that have sent all."""
-        now, self._check_handle = self._loop.time(), None
-        for pipe in sorted(self._watched.values(), key=lambda pipe: pipe.redialled_at):
-            state = self._link.tcp_state(pipe.id)
-            if state is not None and state.timeouts >= recovery.TIMEOUTS_MAX:
-                self._redial(pipe, state, now)
-                continue
-            if pipe.stalled_since is not None:
-                pipe.stalled_since = None
-                pipe.full_since = None if pipe.flow.open else now
-                self._cancel_redial(pipe)
-            if state is None or self._has_delivered(pipe, state):
-                pipe.unconfirmed.clear()
-                self._watched.pop(pipe.id, None)
-        self._check_soon()
-
-    def _check_soon(self) -> None:
-        if self._watched and self._check_handle is None:
-            self._check_handle = self._loop.call_later(recovery.CHECK_S, self._check)
-
-    def _redial(self, pipe: Pipe, state: TcpState, now: float) -> None:
-        if pipe.stalled_since is None:
-            pipe.stalled_since = now
-        if now >= pipe.stalled_since + recovery.GIVE_UP_S:
-            self._cancel_redial(pipe)
-            self._abandon(pipe)
-            for key in pipe.keys:
-                if key in self._queues and key not in self._routes:
-                    self._unreachable(key, TIMED_OUT)
-            return
-        running = sum(
-            other.stalled_since is not None and other.address in self._dials for other in self._watched.values()
-        )
-        if pipe.address and pipe.address not in self._dials and running < recovery.REPLACEMENTS_MAX:
-            pipe.redialled_at = now
-            self._start_dial(pipe.address, recovery.patience_s(state.round_trip_s))
-
-    def _cancel_redial(self, pipe: Pipe) -> None:
+    def cancel_redial(self, pipe: Pipe) -> None:
         dial = self._dials.get(pipe.address)
         if dial is not None and all(peer in self._routes for peer in self._queues if peer.address == dial.address):
             self._cancel_dial(dial)
 
-    def _take_over(self, new: Pipe) -> None:
-        """Abandon the connections to the peer or the address of ``new`` that are waiting to retransmit."""
-        for old in tuple(self._pipes.values()):
-            is_same = old.peer == new.peer or (new.dial is not None and old.address == new.address)
-            state = self._link.tcp_state(old.id) if is_same and old is not new else None
-            if state is not None and state.timeouts:
-                self._abandon(old)
+    def give_up(self, pipe: Pipe) -> None:
+        self.cancel_redial(pipe)
+        self.abandon(pipe)
+        for key in pipe.keys:
+            if key in self._queues and key not in self._routes:
+                self._unreachable(key, TIMED_OUT)
 
-    def _abandon(self, pipe: Pipe) -> None:
-        """Close the stalled connection ``pipe``, and queue the frames that it may not have delivered again."""
+    def abandon(self, pipe: Pipe) -> None:
         self._count["connections_stalled"] += 1
         for peer, frames in list(reversed(pipe.unconfirmed))[: pipe.flow.in_flight]:
             waiting, self._queues[peer] = self._queues.get(peer, ()), deque()
@@ -428,13 +292,13 @@ class LaneConnections:
         if peer.node.startswith(GUEST):
             self._fail_soon(address, GUEST_GONE)
         else:
-            self._start_dial(address, DIAL_TIMEOUT_S)
+            self.start_dial(address, DIAL_TIMEOUT_S)
 
     def _fail_soon(self, address: str, reason: str) -> None:
         dial = self._dials[address] = Dial(address, "", 0)
         self._loop.call_soon(self._failed, dial, reason)
 
-    def _start_dial(self, address: str, timeout_s: float) -> None:
+    def start_dial(self, address: str, timeout_s: float) -> None:
         try:
             host, port = split_address(address)
         except ValueError as error:
@@ -514,9 +378,8 @@ class LaneConnections:
         if self._closed or not self._cancel_dial(dial):
             return
         self._count["dials_failed"] += 1
-        for pipe in tuple(self._watched.values()):
-            if reason == REFUSED and pipe.stalled_since is not None and pipe.address == dial.address:
-                self._abandon(pipe)
+        if reason == REFUSED:
+            self._stalls.refused(dial.address)
         for peer in [waiting for waiting in self._queues if waiting.address == dial.address]:
             if peer not in self._routes:
                 self._unreachable(peer, reason)
@@ -607,18 +470,13 @@ class LaneConnections:
         self.readable()
         self._remember_closed(pipe_id)
         pipe, dial = self._pipes.get(pipe_id), self._dial_by(dialer)
-        if pipe is not None and not self._closed and self._was_abandoned_by_peer(pipe):
-            self._abandon(pipe)
+        if pipe is not None and not self._closed and self._stalls.was_abandoned_by_peer(pipe):
+            self.abandon(pipe)
         elif pipe is not None and not self._closed:
             self._drop(pipe)
             self._report_disconnect(pipe)
         elif dial is not None:
             self._failed(dial, _CLOSED_BEFORE_HELLO)
-
-    def _was_abandoned_by_peer(self, pipe: Pipe) -> bool:
-        """Whether the closed ``pipe`` was still sending to a peer that had replaced it, or given it up in a gap."""
-        was_silent = self._loop.time() > pipe.heard + recovery.GIVE_UP_S
-        return pipe.stalled_since is not None or (pipe.id in self._watched and was_silent)
 
     def _report_disconnect(self, pipe: Pipe) -> None:
         """Report ``HUNG_UP`` if the peer closed its last probe connection. Queued frames are retried on a new
@@ -644,7 +502,7 @@ class LaneConnections:
         if self._pipes.pop(pipe.id, None) is None:
             return
         self._remember_closed(pipe.id)
-        self._watched.pop(pipe.id, None)
+        self._stalls.forget(pipe)
         if pipe.timer is not None:
             pipe.timer.cancel()
         self._link.close_pipe(pipe.id)
@@ -705,7 +563,7 @@ class LaneConnections:
         pipe.keys = _route_keys(peer, pipe.dial)
         if hello.node.startswith(GUEST):
             pipe.timer = self._loop.call_later(GUEST_STAY_S, self._drop, pipe)
-        self._take_over(pipe)
+        self._stalls.take_over(pipe, tuple(self._pipes.values()))
         self._retire_duplicates(pipe)
         for key in pipe.keys:
             self._routes.setdefault(key, []).append(pipe)

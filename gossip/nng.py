@@ -139,7 +139,7 @@ class _Tls:
 
 
 class _Socket:
-    """A wrapper around one nng pair socket that implements ``gossip.connections.Link``."""
+    """A wrapper around one nng pair socket that implements ``gossip.pipes.Link``."""
 
     def __init__(self, lane: Lane, frame_size_bytes_max: int, tls: _Tls | None) -> None:
         self._pynng = pynng.Pair1(

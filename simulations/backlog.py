@@ -1,7 +1,7 @@
 """The frames that wait on one lane while the network is cut, and when the transport gets them through.
 
 TCP retransmits with exponential backoff, and a dial repeats its SYN every second. The timers of the nng transport come
-on top of that (``gossip.connections``, ``gossip.recovery``), and its own constants are used here.
+on top of that (``gossip.stalls``, ``gossip.recovery``), and its own constants are used here.
 """
 
 from __future__ import annotations
