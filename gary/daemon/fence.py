@@ -13,11 +13,13 @@ import json
 import re
 import secrets
 import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
-from typing import Final, assert_never
+from typing import Final, TypeVar, assert_never
 
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.daemon.fence_renewals import Ruleset, new_lease, new_timer
@@ -27,6 +29,8 @@ from gary.network.firewall_tables import generation
 from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, LINKS, subscribe
 from gary.network.netfilter import drain
 from gary.network.system_tools import ip, run, table_removal
+
+T = TypeVar("T")
 
 TIMEOUT_MIN_S: Final = 0.1
 """The kernel rounds a timeout down to its clock's ticks, and an element with a timeout of 0 never expires."""
@@ -125,6 +129,8 @@ class Fences:
         self._kernel: tuple[Ruleset, socket.socket] | None = None
         self._pending: list[_Pending] = []
         self._lock = asyncio.Lock()
+        self._thread = ThreadPoolExecutor(1, "fence")
+        """All of the loop's default threads may be waiting for a disk."""
 
     async def answer(self, requests: Sequence[FenceRequest]) -> tuple[str, ...]:
         """Execute requests, and return the reason for each one's failure, or an empty string.
@@ -154,8 +160,12 @@ class Fences:
                     await self._commit({table: RemoveFence(table)})
 
     def close(self) -> None:
+        self._thread.shutdown(wait=False)
         for each in self._kernel or ():
             each.close()
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     async def _execute(self, batch: Sequence[_Pending]) -> None:
         try:
@@ -178,9 +188,9 @@ class Fences:
                 self._intact.clear()
             if await self._renew(ruleset, requests):
                 return
-            before = await asyncio.to_thread(generation)
+            before = await self._in_thread(generation)
             await self._write(requests)
-            after = await asyncio.to_thread(generation)
+            after = await self._in_thread(generation)
         except OSError as error:
             self._intact.clear()
             raise NetworkFailed(f"cannot change a fence: {error}") from error
@@ -207,7 +217,7 @@ class Fences:
                 messages.append(new_lease(table, self._key(table, request.number)))
             else:
                 return False
-        if not await asyncio.to_thread(ruleset.commit, messages, self._generation):
+        if not await self._in_thread(partial(ruleset.commit, messages, self._generation)):
             self._intact.clear()
             return False
         self._generation += 1

@@ -8,8 +8,10 @@ import itertools
 import re
 import select
 import socket
+import threading
 import time
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -17,6 +19,7 @@ import pytest
 
 from gary.core.io.fence_requests import ActivateLease, CloseFence, PrepareLease, RemoveFence
 from gary.core.io.io_requests import ApplyNetwork
+from gary.daemon.fence import Fences
 from gary.network.base import NetworkSettings, Wanted, bridge
 from gary.network.firewall_watch import FirewallWatch
 from gary.network.testing import SHOP, container, network
@@ -337,6 +340,22 @@ async def test_renewals_cause_no_repair_of_the_firewall(pair: Pair) -> None:
             await asyncio.wait_for(watch.changed(), SILENCE_S)
         pair.host.machine.run(["nft", "add", "table", "ip", "control"])
         await asyncio.wait_for(watch.changed(), PATIENCE_S)
+
+
+def test_a_lease_waits_for_no_thread_that_is_busy_with_the_disk(pair: Pair, tmp_path: Path) -> None:
+    async def renew_beside_blocked_threads() -> list[tuple[str, ...]]:
+        loop, disk = asyncio.get_running_loop(), threading.Event()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        loop.run_in_executor(None, disk.wait)
+        requests = [r for n in (1, 2) for r in (PrepareLease("db", n, LONG_S), ActivateLease("db", n, (NEAR,)))]
+        try:
+            with contextlib.closing(Fences(tmp_path)) as fences:
+                return [await asyncio.wait_for(fences.answer([each]), PATIENCE_S) for each in requests]
+        finally:
+            disk.set()
+
+    with ThreadPoolExecutor(1, initializer=pair.host.machine.enter_network) as thread:
+        assert thread.submit(asyncio.run, renew_beside_blocked_threads()).result() == [("",)] * 4
 
 
 def start_published(engine: Engine) -> Place:
