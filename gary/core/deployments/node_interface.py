@@ -118,12 +118,14 @@ class UncopiedResult:
 
     ``is_in_doubt``: its writes to replicated data may be lost. ``may_repeat``: that data is served again without them.
     ``is_stalled``: the home has them and cannot copy them for now, so no other work should wait for that.
+    ``is_slow``: the home has been copying them for a while, so the job's next scheduled run should not wait.
     """
 
     reason: str
     is_in_doubt: bool = False
     may_repeat: bool = False
     is_stalled: bool = False
+    is_slow: bool = False
 
 
 class ContentProvider(Protocol):

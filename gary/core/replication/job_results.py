@@ -40,6 +40,7 @@ class _Request:
 
     number: int
     since: Term
+    began_at: float
     heard_at: float
     send_at: float = -math.inf
     answer: Kind = Kind.REPLY
@@ -94,7 +95,7 @@ class JobResults:
         if since is None or container.state is not ContainerState.EXITED or container.exit_code != 0:
             return None
         if run not in self._requests:
-            self._requests[run] = _Request(group.here.rng.getrandbits(60), since, group.now)
+            self._requests[run] = _Request(group.here.rng.getrandbits(60), since, group.now, group.now)
         request, name = self._requests[run], group.saved.store.name
         if request.answer is Kind.FLUSHED:
             return None
@@ -108,7 +109,8 @@ class JobResults:
         if request.answer is Kind.STALLED:
             reason = f"{NOT_COPIED}no holder can take a copy of {name}, so a failover would lose the result"
             return UncopiedResult(reason, is_stalled=True)
-        return UncopiedResult(f"finished; copying the data of {name}")
+        is_slow = request.heard_at >= max(request.began_at + PATIENCE_S, group.now - 2 * RESEND_S)
+        return UncopiedResult(f"finished; copying the data of {name}", is_slow=is_slow)
 
     def _is_replicated(self) -> bool:
         return self._group.spec is not None and is_replicating(self._group.state, self._group.id)

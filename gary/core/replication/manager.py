@@ -250,7 +250,7 @@ class ReplicationManager:
 
     def follow_job(self, container: Container) -> UncopiedResult | None:
         results = [group.job_results.follow(container) for group in self.groups(container.labels.deployment).values()]
-        return min(filter(None, results), key=lambda result: (result.is_stalled, result.may_repeat), default=None)
+        return min(filter(None, results), key=lambda r: (r.is_stalled, r.is_slow, r.may_repeat), default=None)
 
     def lack(
         self, deployment: DeploymentId, state: State, slot: Slot, addresses: frozenset[str] | None = None

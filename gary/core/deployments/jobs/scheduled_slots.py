@@ -34,7 +34,7 @@ from gary.core.deployments.jobs.scheduled_runs import (
     record_with,
 )
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.node_interface import MemberNode, UncopiedResult
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, Slot
@@ -133,7 +133,9 @@ class ScheduledSlots:
             now_s = min(now_s, run.started_s + max(0.0, exited.finished_at_s - exited.started_at_s))
         if restart_state.is_timed_out:
             return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
-        if uncopied is not None and not uncopied.is_stalled:
+        if uncopied is not None and uncopied.is_slow and self._is_next_due(state, slot, run):
+            uncopied = UncopiedResult(f"{reasons.NOT_COPIED}the copy was not complete when the next run was due")
+        elif uncopied is not None and not uncopied.is_stalled:
             return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
         if exited is not None and exited.exit_code == 0:
             return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED, reason=uncopied.reason if uncopied else "")
@@ -146,6 +148,12 @@ class ScheduledSlots:
         if self._is_given_up(state, slot, run, restart_state, has_exited=exited is not None):
             return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
         return None
+
+    def _is_next_due(self, state: State, slot: Slot, run: Run) -> bool:
+        service = state.service(slot)
+        if service is None or not service.schedule:
+            return False
+        return self._node.clock.wall_s() >= next_time_s(service.schedule, int(run.started_s), service.timezone)
 
     def _is_given_up(self, state: State, slot: Slot, run: Run, tried: RestartState, *, has_exited: bool) -> bool:
         """Whether a failed run is not retried. Retries end before the next scheduled time."""
