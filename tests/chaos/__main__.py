@@ -64,7 +64,11 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: int, output: Path) -> list[Recording]:
-    """Deal the faults out to the clusters. Each step is saved at once, so an interrupted run can still be merged."""
+    """Each cluster takes the next fault. Each step is saved at once, so an interrupted run can still be merged.
+
+    Clusters share the cores, so faults of the same load run together. A host that boots would delay a short gap's end.
+    """
+    remaining = iter(plan if clusters == 1 else sorted(plan, key=lambda each: FAULTS[each[0]].load))
     output.mkdir(parents=True, exist_ok=True)
     recordings: list[list[Recording]] = [[] for _ in range(clusters)]
     numbers = iter(range(1, len(plan) + 1))
@@ -78,7 +82,7 @@ def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: 
             save(own, output / f"{name}.json")
             print(f"[{next(numbers)}/{len(plan)}] {name} {report.progress(verdict)}", flush=True)
 
-        runner.run(plan[index::clusters], options, output / name, on_step)
+        runner.run(remaining, options, output / name, on_step)
 
     in_parallel(run_cluster, range(clusters))
     return [recording for own in recordings for recording in own]

@@ -12,7 +12,7 @@ from tests.chaos import application
 from tests.chaos.application import IMAGE, NAME
 from tests.chaos.judge import ADDRESS_LIMIT_S, ENGINE_RESTART_LIMIT_S, HOST_LIMIT_S
 from tests.chaos.recording import ADDRESS, CACHE, PAGES, Rule
-from tests.chaos.scene import HOLD_S, Fault, Scene
+from tests.chaos.scene import HOLD_S, Fault, Load, Scene
 from tests.engines import host_faults
 from tests.engines.hosts import Host, in_parallel, power_off
 from tests.engines.loop_devices import losing_writes
@@ -32,7 +32,9 @@ _RIDES_OUT = (Rule.SAME_DATABASE, Rule.LIKE_CONTROL)
 Condition = Callable[[Host], AbstractContextManager[None]]
 
 
-def _passing(happen: Callable[[Scene], None], lasts_s: float, targets: Sequence[str], *rules: Rule) -> Fault:
+def _passing(
+    happen: Callable[[Scene], None], lasts_s: float, targets: Sequence[str], *rules: Rule, load: Load = Load.LOW
+) -> Fault:
     """Return an event that ends by itself after about ``lasts_s``, and that one host survives."""
 
     @contextmanager
@@ -40,7 +42,7 @@ def _passing(happen: Callable[[Scene], None], lasts_s: float, targets: Sequence[
         happen(scene)
         yield
 
-    return Fault(inject, targets, limit_s=lasts_s + HOST_LIMIT_S, rules=rules, has_control=True)
+    return Fault(inject, targets, limit_s=lasts_s + HOST_LIMIT_S, rules=rules, has_control=True, load=load)
 
 
 def _cut_off(scene: Scene, *hosts: Host) -> None:
@@ -281,20 +283,20 @@ EVENTS = {
     "flapping": _passing(_flapping, FLAPS * (FLAP_DOWN_S + FLAP_UP_S), _MOSTLY_AT_HOME, *_RIDES_OUT),
     "switch-reboot": _passing(_switch_reboot, SWITCH_DOWN_S + LATE_PORT_S, _AT_HOME, *_RIDES_OUT),
     "network-blackout": _passing(_network_blackout, NETWORK_BLACKOUT_S, _AT_HOME, *_RIDES_OUT),
-    "power-blackout": _passing(_power_blackout, HOST_LIMIT_S, _AT_HOME),
+    "power-blackout": _passing(_power_blackout, HOST_LIMIT_S, _AT_HOME, load=Load.HIGH),
     "packet-loss": _passing(_for_a_while(_lossy), CONDITION_S, _MOSTLY_AT_HOME, *_RIDES_OUT, Rule.NO_DEATH),
     "slow-disk": _passing(_for_a_while(_slow_disk), 0, _MOSTLY_AT_HOME, *_RIDES_OUT, Rule.NO_DEATH),
     "clock-ahead": _passing(_for_a_while(_clock_ahead), 0, _MOSTLY_AT_HOME, *_RIDES_OUT),
     "clock-behind": _passing(_for_a_while(_clock_behind), 0, _MOSTLY_AT_HOME, *_RIDES_OUT),
     "slow-copy": _passing(_slow_copy, 0, _AT_HOME, *_UNNOTICED),
-    "far-deploy": _passing(_far_deploy, 0, ("db", "other"), *_UNNOTICED),
-    "rollback": replace(_passing(_rollback, 0, ("web",), *_UNNOTICED), has_control=False, hold_s=0),
+    "far-deploy": _passing(_far_deploy, 0, ("db", "other"), *_UNNOTICED, load=Load.HIGH),
+    "rollback": replace(_passing(_rollback, 0, ("web",), *_UNNOTICED, load=Load.HIGH), has_control=False, hold_s=0),
     "docker-restart": replace(
-        _passing(_restart_docker, 0, (ADDRESS, ADDRESS, "db")),
+        _passing(_restart_docker, 0, (ADDRESS, ADDRESS, "db"), load=Load.HIGH),
         prepare=_start_slow_stopper,
         limit_s=ENGINE_RESTART_LIMIT_S,
     ),
-    "agent-restarts": _passing(_restart_busy_agents, 0, _AT_HOME, *_RIDES_OUT),
+    "agent-restarts": _passing(_restart_busy_agents, 0, _AT_HOME, *_RIDES_OUT, load=Load.SATURATING),
     "last-host": replace(_DEATHS, inject=_last_host, targets=("web",), prepare=_scale_web, limit_s=ADDRESS_LIMIT_S),
     "last-home": replace(_DEATHS, inject=_last_home, limit_s=ADDRESS_LIMIT_S, rules=(Rule.SAME_DATABASE,)),
     "two-die": replace(_DEATHS, hosts_min=5, rules=(Rule.SAME_DATABASE,)),

@@ -11,7 +11,7 @@ from tests.chaos.application import NAME
 from tests.chaos.events import EVENTS, pairs
 from tests.chaos.judge import NETWORK_LIMIT_S
 from tests.chaos.recording import ADDRESS
-from tests.chaos.scene import HOLD_S, Check, Fault, Scene
+from tests.chaos.scene import HOLD_S, Check, Fault, Load, Scene
 from tests.chaos.systems import Swarm
 from tests.engines import host_faults
 from tests.engines.hosts import Host
@@ -178,7 +178,7 @@ def _busy(scene: Scene) -> Iterator[Check]:
 
 
 def _network(inject: Callable[[Scene], AbstractContextManager[None]], *, hits_peer: bool = False) -> Fault:
-    return Fault(inject, limit_s=NETWORK_LIMIT_S, is_stateless=True, hits_peer=hits_peer)
+    return Fault(inject, limit_s=NETWORK_LIMIT_S, is_stateless=True, hits_peer=hits_peer, load=Load.LOW)
 
 
 FAULTS = {
@@ -202,7 +202,7 @@ FAULTS = {
     "reboot": Fault(_reboot, hold_s=0, is_stateless=True),
     "deploy": Fault(_deploy, HOSTS, hold_s=0, is_stateless=True),
     "move": Fault(_move, ("db", "cache"), hold_s=0),
-    "busy": Fault(_busy, ("other",), hold_s=0),
+    "busy": Fault(_busy, ("other",), hold_s=0, load=Load.SATURATING),
     **EVENTS,
 }
 FAULTS |= pairs(FAULTS["power-loss"])

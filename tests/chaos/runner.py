@@ -63,21 +63,21 @@ class Options:
 
 
 def run(
-    plan: Sequence[tuple[str, str]], options: Options, logs: Path, on_step: Callable[[Recording, judge.Verdict], None]
+    plan: Iterator[tuple[str, str]], options: Options, logs: Path, on_step: Callable[[Recording, judge.Verdict], None]
 ) -> None:
     """Run all faults of ``plan``. A cluster that does not settle is replaced. Failed steps leave files in ``logs``."""
     release = installed(options.release) if options.release else PRESENT
     floating, done = "" if options.uses_each_host else FLOATING, 0
-    while done < len(plan):
-        first, recording = done, Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
+    for first in plan:
+        recording = Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
         with cluster(options.hosts, has_disks=True, is_socket_activated=True) as hosts:
             system = Swarm(hosts) if options.is_swarm else Gary(hosts, release, floating, options.apps)
             runner = _Runner(system, recording, options)
-            with closing(runner.steps(plan[first:])) as steps:
+            with closing(runner.steps(first, plan)) as steps:
                 for step in steps:
                     done += 1
                     recording.steps.append(step)
-                    recording.replay = options.replay(plan[first:done])
+                    recording.replay = options.replay([(each.fault, each.target) for each in recording.steps])
                     verdict = judge.judge(recording, step)
                     if verdict.failures:
                         runner.keep_logs(logs / f"{done}-{step.fault}")
@@ -104,7 +104,7 @@ class _Runner:
         self._before_repair = ""
         self._is_settled = True
 
-    def steps(self, plan: Sequence[tuple[str, str]]) -> Generator[Step]:
+    def steps(self, first: tuple[str, str], rest: Iterator[tuple[str, str]]) -> Generator[Step]:
         """Start the application, and run faults for as long as it settles. A failed start fails the first fault."""
         with ExitStack() as running:
             try:
@@ -115,13 +115,11 @@ class _Runner:
                 self._settle(time.time())
             except _STEP_ERRORS as error:
                 now = time.time()
-                yield Step(
-                    *plan[0], [], 0, now, now, now, now, now, problems=[f"cannot start the application: {error}"]
-                )
+                yield Step(*first, [], 0, now, now, now, now, now, problems=[f"cannot start the application: {error}"])
                 return
-            for name, target in plan:
-                if self._is_settled:
-                    yield self._step(name, target)
+            yield self._step(*first)
+            while self._is_settled and (planned := next(rest, None)):
+                yield self._step(*planned)
 
     def _step(self, name: str, target: str) -> Step:
         fault, steps, options = FAULTS[name], self._recording.steps, self._options

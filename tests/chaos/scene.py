@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from enum import IntEnum, auto
 
 from tests.chaos.application import service_of
 from tests.chaos.client import Client
@@ -45,6 +46,14 @@ class Scene:
         step.homes += [route for route in stores if service_of(route) in services]
 
 
+class Load(IntEnum):
+    """How much CPU time a fault takes from other clusters. A ``HIGH`` one starts hosts or containers."""
+
+    LOW = auto()
+    HIGH = auto()
+    SATURATING = auto()
+
+
 @dataclass(frozen=True)
 class Fault:
     """A kind of fault. Only one that ``is_stateless`` applies to Swarm.
@@ -60,6 +69,7 @@ class Fault:
     hold_s: float = HOLD_S
     rules: Sequence[Rule] = ()
     hosts_min: int = 3
+    load: Load = Load.HIGH
     has_control: bool = False
     is_stateless: bool = False
     destroys_data: bool = False
