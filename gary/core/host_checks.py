@@ -71,6 +71,8 @@ class EngineChecks:
         self._waiting: list[Callable[[], None]] = []
         self._checked_at = self._started_at = self._health_counts_from = -math.inf
         self._retry = 0
+        self._rechecks: dict[str, int] = {}
+        """The timer of each engine that may be restarting. Behind ``docker.socket``, the next attempt hangs."""
         self._failing_since = math.inf
         self._has_canary_worked = self._is_canary_refuted = False
         self._unhealthy: set[str] = set()
@@ -79,9 +81,12 @@ class EngineChecks:
     def check_response(self, runtime: str, error: str) -> None:
         """Call this after each attempt to list the containers of ``runtime``."""
         since = self._engines.away_since(runtime)
+        self._clock.forget(self._rechecks.pop(runtime, 0))
         if since is None:
             self._conditions.report(HostFault.ENGINE_NOT_RESPONDING, "", runtime)
-        elif self._clock.now - since >= ENGINE_RESTART_S and self._is_needed(runtime):
+        elif (left_s := since + ENGINE_RESTART_S - self._clock.now) > 1e-6:
+            self._rechecks[runtime] = self._clock.after(left_s, lambda _: self.check_response(runtime, error))
+        elif self._is_needed(runtime):
             self._conditions.report(HostFault.ENGINE_NOT_RESPONDING, error, runtime)
 
     def _is_needed(self, runtime: str) -> bool:

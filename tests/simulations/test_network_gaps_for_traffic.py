@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.host_checks import ENGINE_RESTART_S
+from gary.host_faults import HostFault
 from gary.spec import Mode, Port, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -151,6 +153,18 @@ def test_the_address_leaves_a_container_that_has_exited_while_its_engine_hangs()
     holder.engine.crash(container, cluster.clock.now)
     cluster.act(holder, lambda agent, now: agent.programs_exited("docker", [container], now))
     site.until_served(0.5, but=holder)
+
+
+def test_an_engine_that_is_down_behind_an_open_socket_is_reported_as_soon_as_a_stopped_one() -> None:
+    site = Site()
+    host, cluster = site.deploy(), site.cluster
+    assert host.agent is not None
+    host.engine_hangs = True
+    cluster.act(host, lambda agent, now: agent.observed("docker", None, None, now, "the event stream closed"))
+    cluster.run(ENGINE_RESTART_S - 1)
+    assert not host.agent.here.conditions.faults
+    cluster.run(2.0)
+    assert HostFault.ENGINE_NOT_RESPONDING in host.agent.here.conditions.faults
 
 
 @pytest.mark.parametrize("apart_s", first_of(30.0, 8.0))
