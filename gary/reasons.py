@@ -17,6 +17,8 @@ SCHEDULED: Final = "scheduled"
 """The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
 NOT_COPIED: Final = "finished, but not copied: "
 """The start of the stored reason of a job whose result is only on the home. It must never change either."""
+NO_LEASE: Final = "fenced: no other voter has renewed the lease"
+"""The stored reason of a container that resumes with the next lease. Agents compare it too."""
 STOPPED: Final = "the service was stopped"
 """The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
 

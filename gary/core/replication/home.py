@@ -37,6 +37,7 @@ from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
+from gary.reasons import NO_LEASE
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
 
@@ -104,7 +105,8 @@ class Home:
         if not group.saved.is_fenced or not self._lease.has_expired or self.data_failure() or group.here.is_expelled:
             return ""
         disk_error = group.here.write_queue.failure and f"cannot write to disk: {group.here.write_queue.failure}"
-        return f"fenced: {self.failure() or disk_error or self._lease.error or 'no other voter has renewed the lease'}"
+        cause = self.failure() or disk_error or self._lease.error
+        return f"fenced: {cause}" if cause else NO_LEASE
 
     def failure(self) -> str:
         """Return why this host cannot serve the group's data, or an empty string."""

@@ -20,7 +20,7 @@ from gary.core.deployments.scheduling.assignment import current_slots, live_prom
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
-from gary.reasons import ReasonCode
+from gary.reasons import NO_LEASE, ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Mode, Network, Service
 
 Addresses = Mapping[tuple[NodeId, Slot], str]
@@ -153,12 +153,14 @@ def _is_starting(state: State, promise: Promise) -> bool:
     """Whether a container that is not healthy is running, or will be in a moment.
 
     A failing container counts too, because members of a quorum fail their health checks until they reach each other
-    again. A starting slot with any other reason is waiting for something. Then it is better to refuse a connection than
-    to let it time out.
+    again. So does one that waits only for a lease, so that no host has to change its routes when that arrives. A
+    starting slot with any other reason is waiting for something. Then it is better to refuse a connection than to let
+    it time out.
     """
     if promise.state is PromiseState.FAILING:
         return promise.reason_code is not ReasonCode.PAUSED and state.terminal_status_of(promise) is None
-    return promise.state is PromiseState.STARTING and promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED)
+    is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED) or promise.reason == NO_LEASE
+    return promise.state is PromiseState.STARTING and is_near
 
 
 # Endpoints in shared networks
