@@ -82,7 +82,8 @@ class Lan:
         address, is_new = request.address, not self._has(host, request.address)
         host.floating[address] = host.local_s(self._clock.now) + request.lifetime_s
         self._counters["addresses_added"] += is_new
-        if request.is_on_lan and (is_new or request.announces) and self._passes(host.address, self.client_address):
+        announces = request.announces and not (request.defers and self._rival(host, address))
+        if request.is_on_lan and (is_new or announces) and self._passes(host.address, self.client_address):
             self.neighbours[address] = host
         if is_new or not request.is_on_lan:
             done(HoldResult(True))

@@ -72,6 +72,8 @@ def _hold(request: HoldAddress, present: list[HostAddress]) -> HoldResult:
     if is_new and request.must_be_free and (rival := _rival(ip, link, lan, PROBES)):
         return HoldResult(False, rival)
     _put(ip, link.index, request.lifetime_s, present)
+    if not is_new and request.announces and request.defers and (rival := _rival(ip, link, lan, 1)):
+        return HoldResult(True, rival)
     if is_new or request.announces:
         neighbours.announce(link, ip)
     return HoldResult(True, "" if is_new else _rival(ip, link, lan, 1))

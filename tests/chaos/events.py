@@ -288,7 +288,7 @@ EVENTS = {
     "slow-disk": _passing(_for_a_while(_slow_disk), 0, _MOSTLY_AT_HOME, *_RIDES_OUT, Rule.NO_DEATH),
     "clock-ahead": _passing(_for_a_while(_clock_ahead), 0, _MOSTLY_AT_HOME, *_RIDES_OUT),
     "clock-behind": _passing(_for_a_while(_clock_behind), 0, _MOSTLY_AT_HOME, *_RIDES_OUT),
-    "slow-copy": _passing(_slow_copy, 0, _AT_HOME, *_UNNOTICED),
+    "slow-copy": _passing(_slow_copy, 0, _AT_HOME, *_UNNOTICED, load=Load.HIGH),
     "far-deploy": _passing(_far_deploy, 0, ("db", "other"), *_UNNOTICED, load=Load.HIGH),
     "rollback": replace(_passing(_rollback, 0, ("web",), *_UNNOTICED, load=Load.HIGH), has_control=False, hold_s=0),
     "docker-restart": replace(

@@ -6,8 +6,9 @@ import pytest
 
 from gary.core.host_checks import ENGINE_RESTART_S
 from gary.host_faults import HostFault
-from gary.spec import Mode, Port, Service, Spec
+from gary.spec import Mode, Mount, MountType, Partition, Port, Service, Spec
 from simulations.cluster import Cluster
+from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.floating import Site, service
 from tests.simulations.support import app, cluster_of, first_of, replace_with_release, settled
@@ -104,6 +105,18 @@ def test_all_replicas_are_reached_soon_after_a_gap_and_the_original_containers_s
     assert containers(cluster) == before
 
 
+def test_a_frozen_service_stays_a_target_so_that_its_clients_are_served_with_the_next_lease() -> None:
+    volume = Mount(MountType.VOLUME, "data", "/data")
+    traffic = traffic_of(shop(mounts=(volume,), partition=Partition.FAILOVER, replicate=OFTEN))
+    cluster, web = traffic.cluster, traffic.one("web/1")
+    client = next(each for each in traffic.running() if each.slot.startswith("client/") and each.host is web.host)
+    cluster.run(20.0)
+    cluster.partition(*([host] for host in cluster.hosts))
+    cluster.run(25.0)
+    assert any(container.is_paused for container in web.host.engine.present(cluster.clock.now))
+    assert client.reaches("web") == web.addresses
+
+
 def test_a_replacement_on_a_node_of_the_previous_release_gives_way_to_the_original() -> None:
     cluster = cluster_of(3, 1, upgraded_from="0.15.0")
     for host in cluster.hosts[1:]:
@@ -143,6 +156,18 @@ def test_a_host_that_returns_leaves_the_address_to_a_holder_that_it_has_not_hear
     cluster.run(0.3)
     cluster.heal()
     assert site.servers_during(10.0) == [holder]
+
+
+def test_a_holder_that_was_cut_off_draws_no_client_away_from_its_successor() -> None:
+    site = Site()
+    first = site.deploy(service(replicas=3))
+    site.cluster.cut(first)
+    second = site.until_served(5.0, but=first)
+    site.cluster.run(1.0)
+    site.cluster.lan.is_never_cut = True  # ARP works again before the agents have reconnected.
+    assert site.servers_during(1.5) == [second]
+    site.cluster.heal()
+    assert site.servers_during(10.0) == [second]
 
 
 def test_the_address_leaves_a_container_that_has_exited_while_its_engine_hangs() -> None:

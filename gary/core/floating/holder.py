@@ -47,7 +47,7 @@ CLAIM_DELAY_S = 1.5
 DOUBT_S = 10.0
 """How long a holder must be down before it loses the address, if its host may well be serving."""
 CATCH_UP_S = 3.0
-"""How long a node that was cut off leaves the address to a live holder. Its view is out of date at first."""
+"""How long a node that was cut off leaves the address and its clients to a rival. Its view is out of date at first."""
 
 
 def addresses_to_manage(state: State, node: NodeId) -> list[str]:
@@ -240,7 +240,8 @@ class Holder:
             self._keep_on_loopback()
         elif self._is_due(self._request_at):
             announces = now < self._announce_until or now >= self._announced_at + REFRESH_S
-            self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces))
+            defers = self._majority_since is None or now < self._majority_since + CATCH_UP_S * here.pace
+            self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces, defers))
 
     def _correct_turn(self, state: State, view: ClusterView) -> None:
         """Keep turn 0 only while in doubt. A node that is cut off sees the others go down one by one."""

@@ -23,6 +23,7 @@ class HoldAddress(AddressRequest[HoldResult]):
       loopback interface.
     - ``must_be_free``: if the host does not have it yet, it is added only if there is no rival.
     - ``announces``: announce it even if the host already has it.
+    - ``defers``: do that only if there is no rival.
     """
 
     address: str
@@ -30,6 +31,7 @@ class HoldAddress(AddressRequest[HoldResult]):
     is_on_lan: bool
     must_be_free: bool = False
     announces: bool = False
+    defers: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -107,7 +107,8 @@ def test_a_second_host_finds_the_holder_and_can_take_the_clients_from_it(lan: La
 
     assert lan.hold(2, must_be_free=False).is_held
     wait_until(lambda: lan.cached_mac(3) == mac(2), PATIENCE_S, "the announcement arrives")
-    assert lan.hold(1) == HoldResult(True, mac(2))
+    assert lan.hold(1) == lan.hold(1, announces=True, defers=True) == HoldResult(True, mac(2))
+    assert lan.cached_mac(3) == mac(2)
     lan.ask(1, ReleaseAddress(lan.floating))
     assert (lan.has(1), lan.hold(2)) == (False, HoldResult(is_held=True))
 
