@@ -403,7 +403,17 @@ def _sweep() -> None:
         _remove(directory)
 
 
+def _thaw(cgroup: str) -> None:
+    """Let the paused containers of a run that has ended exit. With cgroup v1, they outlive SIGKILL."""
+    root, deadline = Path("/sys/fs/cgroup/freezer", cgroup), time.monotonic() + COMMAND_TIMEOUT_S
+    for state in root.rglob("freezer.state"):
+        state.write_text("THAWED")
+    while any(map(Path.read_text, root.rglob("cgroup.procs"))) and time.monotonic() < deadline:
+        time.sleep(0.05)  # polling interval
+
+
 def _remove(directory: Path) -> None:
+    _thaw(directory.name)
     shutil.rmtree(directory)
     for cgroup in [*Path("/sys/fs/cgroup").glob(directory.name), *Path("/sys/fs/cgroup").glob(f"*/{directory.name}")]:
         for branch, _, _ in os.walk(cgroup, topdown=False):
