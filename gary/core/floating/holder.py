@@ -169,6 +169,12 @@ class Holder:
             self._wanted_since = here.clock.now
         return self._is_due(self._wanted_since + len(before) * RANK_DELAY_S * here.pace)
 
+    @property
+    def _may_be_outdated(self) -> bool:
+        """Whether this node may be cut off, or has only just returned."""
+        here, since = self._node, self._majority_since
+        return since is None or here.clock.now < since + CATCH_UP_S * here.pace
+
     def _knows_about(self, holder: NodeId) -> bool:
         here, since = self._node, self._majority_since
         has_caught_up = since is None or self._is_due(since + CATCH_UP_S * here.pace)
@@ -197,7 +203,8 @@ class Holder:
         elif not (claim := self._claim_service(state)):
             is_ours = has_holder or (has_majority and here.clock.now >= down_at + DOUBT_S * here.pace)
             if self._is_due(self._request_at):
-                self._request(HoldAddress(self._address, LIFETIME_S, True, not is_ours, True), is_awaited=bool(lost))
+                request = HoldAddress(self._address, LIFETIME_S, True, not is_ours, True)
+                self._request(request, is_awaited=bool(lost) or self._may_be_outdated)
         elif lost is None or self._is_due(
             down_at + here.pace * (CLAIM_DELAY_S if has_majority and not may_serve else DOUBT_S)
         ):
@@ -240,8 +247,7 @@ class Holder:
             self._keep_on_loopback()
         elif self._is_due(self._request_at):
             announces = now < self._announce_until or now >= self._announced_at + REFRESH_S
-            defers = self._majority_since is None or now < self._majority_since + CATCH_UP_S * here.pace
-            self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces, defers))
+            self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces, self._may_be_outdated))
 
     def _correct_turn(self, state: State, view: ClusterView) -> None:
         """Keep turn 0 only while in doubt. A node that is cut off sees the others go down one by one."""
@@ -285,7 +291,7 @@ class Holder:
     # The host
 
     def _request(self, request: HoldAddress, *, is_awaited: bool = False) -> None:
-        """``is_awaited``: a rival is probably the lost holder, whose address is about to expire."""
+        """``is_awaited``: a rival is probably a member, such as the lost holder, whose address is about to expire."""
         self._is_busy = True
         if request.announces:
             self._announced_at = self._node.clock.now
