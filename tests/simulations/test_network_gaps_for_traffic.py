@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.failover.records import Kind
 from gary.core.host_checks import ENGINE_RESTART_S
+from gary.core.replication.group import Group
 from gary.host_faults import HostFault
 from gary.spec import Mode, Mount, MountType, Partition, Port, Service, Spec
 from simulations.cluster import Cluster
@@ -22,6 +24,9 @@ SERVED_WITHIN_S = 3.0
 def shop(**web: object) -> Spec:
     client = Service("client", image="img", mode=Mode.GLOBAL, networks=("default",))
     return Spec("shop", (client, replace(Service("web", image="img", networks=("default",)), **web)))  # type: ignore[arg-type]
+
+
+DATABASE = shop(mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.FAILOVER, replicate=OFTEN)
 
 
 def web_and_client(traffic: Traffic) -> tuple[Running, Running]:
@@ -106,8 +111,7 @@ def test_all_replicas_are_reached_soon_after_a_gap_and_the_original_containers_s
 
 
 def test_a_frozen_service_stays_a_target_so_that_its_clients_are_served_with_the_next_lease() -> None:
-    volume = Mount(MountType.VOLUME, "data", "/data")
-    traffic = traffic_of(shop(mounts=(volume,), partition=Partition.FAILOVER, replicate=OFTEN))
+    traffic = traffic_of(DATABASE)
     cluster, web = traffic.cluster, traffic.one("web/1")
     client = next(each for each in traffic.running() if each.slot.startswith("client/") and each.host is web.host)
     cluster.run(20.0)
@@ -115,6 +119,17 @@ def test_a_frozen_service_stays_a_target_so_that_its_clients_are_served_with_the
     cluster.run(25.0)
     assert any(container.is_paused for container in web.host.engine.present(cluster.clock.now))
     assert client.reaches("web") == web.addresses
+
+
+def test_few_outdated_requests_arrive_after_a_gap_to_delay_the_next_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = traffic_of(DATABASE).cluster
+    cluster.run(20.0)
+    cut(cluster, None, 25.0)
+    kinds, receive = [], Group.received
+    monkeypatch.setattr(Group, "received", lambda *to, **more: (kinds.append(to[2].kind), receive(*to, **more)))
+    cluster.run(1.0)
+    assert Kind.GRANT in kinds
+    assert len(kinds) < 120
 
 
 def test_a_replacement_on_a_node_of_the_previous_release_gives_way_to_the_original() -> None:
@@ -156,6 +171,17 @@ def test_a_host_that_returns_leaves_the_address_to_a_holder_that_it_has_not_hear
     cluster.run(0.3)
     cluster.heal()
     assert site.servers_during(10.0) == [holder]
+
+
+def test_a_host_that_is_cut_off_does_not_blame_another_machine_for_the_holders_answers() -> None:
+    site = Site()
+    holder = site.deploy(service(replicas=3))
+    site.cluster.lan.is_never_cut = True
+    site.cluster.cut(holder)
+    site.cluster.run(30.0)
+    site.cluster.heal()
+    site.cluster.run(10.0)
+    assert not [event for event in holder.agent.events if "another machine" in event.message]
 
 
 def test_a_holder_that_was_cut_off_draws_no_client_away_from_its_successor() -> None:

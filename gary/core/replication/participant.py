@@ -68,6 +68,8 @@ EARLY_S = 0.001
 """A timer may fire this much too early."""
 LATE_S = RENEW_S + 0.5
 """A home is late this long after a holder's last grant."""
+DOWN_REPEAT_S = 7.5
+"""How often a request is repeated to a node that gossip has declared dead."""
 WITNESS_RENEW_S = 4 * RENEW_S
 """How often a voter without a copy is asked for a grant while the holders suffice. Its wait must not end."""
 
@@ -126,6 +128,7 @@ class Participant:
         self._wake_at = math.inf
         self._is_watching_grants = False
         self._renewal_number = 0
+        self._asked_down: dict[tuple[NodeId, Kind], tuple[int, float]] = {}
         self._all_asked_in: object = None
         self._told = -1, ""
         """The last reported ``obstacle``, which renewals repeat until the next of the ``advances``."""
@@ -366,7 +369,7 @@ class Participant:
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
         for node in sorted(nodes):
-            if node != self.here.node and node in self.state.holders:
+            if node != self.here.node and node in self.state.holders and not self._is_needless(node, kind, number):
                 may_pull = not voter.is_home or self.only_puller in ("", node)
                 scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, may_be_damaged)
                 self._unsent[node, kind] = replace(report, newest=newest if may_pull else None, scrub=scrub)
@@ -374,6 +377,17 @@ class Participant:
                     stored = self.durable.voter
                     self._post(node, replace(self._unsent.pop((node, kind)), term=stored.term, record=stored.record))
         self._flush()
+
+    def _is_needless(self, node: NodeId, kind: Kind, number: int) -> bool:
+        """Whether this repeats a recent request to a node that is down. After a gap, it would answer each of them."""
+        if kind not in (Kind.QUERY, Kind.RENEW) or node in self.here.cluster.alive:
+            self._asked_down.pop((node, kind), None)
+            return False
+        last_number, at = self._asked_down.get((node, kind), (number, -math.inf))
+        if number == last_number and self.now < at + DOWN_REPEAT_S:
+            return True
+        self._asked_down[node, kind] = number, self.now
+        return False
 
     def _first_asked(self, voters: set[NodeId]) -> set[NodeId]:
         """Return the ``voters`` that get the first request of a renewal: mostly just the holders, if they suffice."""
