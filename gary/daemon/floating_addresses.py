@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import socket
 import sys
@@ -16,7 +17,10 @@ from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult,
 from gary.core.io.io_requests import AddressRequest
 from gary.network import neighbours
 from gary.network.base import NetworkFailed
+from gary.network.conntrack import delete_early_flows
 from gary.network.host_addresses import HostAddress, Ip, Link, add_floating, host_addresses, links, remove_floating
+
+_log = logging.getLogger(__name__)
 
 PROBES: Final = 2
 """How many probes must go unanswered before an address counts as free."""
@@ -83,6 +87,11 @@ def _put(ip: Ip, device: int, lifetime_s: int, present: list[HostAddress]) -> No
     add_floating(ip, device, lifetime_s)
     for elsewhere in (each for each in _floating(ip, present) if each.device != device):
         remove_floating(elsewhere)
+    if isinstance(ip, IPv4Address) and not _floating(ip, present):
+        try:
+            delete_early_flows(ip)
+        except OSError as error:
+            _log.warning("cannot delete the conntrack entries of %s, so some clients may be refused: %s", ip, error)
 
 
 def _check(ip: Ip, present: list[HostAddress], *, is_on_lan: bool) -> str:

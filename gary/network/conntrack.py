@@ -21,6 +21,8 @@ from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attrib
 # linux/netlink.h and linux/netfilter/nfnetlink_conntrack.h
 _GET: Final = 0x0101
 _DELETE: Final = 0x0102
+_STATUS: Final = 3
+_SEEN_REPLY: Final = 2
 _MARK: Final = 8
 _MARK_MASK: Final = 21
 _ORIGINAL: Final = 1
@@ -68,9 +70,23 @@ def delete_misdirected_flows(targets: Mapping[int, int], destination: IPv4Addres
             continue
         reply = _direction(parts[_REPLY])
         if (reply.source, reply.source_port) != (destination, targets[original.target_port]) and _is_local(original):
-            body = FAMILY + attribute(_ORIGINAL | _NESTED, parts[_ORIGINAL])
-            with suppress(FileNotFoundError):  # The entry has just expired.
-                list(request(_DELETE, REQUEST_WITH_ACK, body))
+            _delete(parts[_ORIGINAL])
+
+
+def delete_early_flows(address: IPv4Address) -> None:
+    """Delete the unanswered flows that were sent to ``address`` before this host had it. Raises ``OSError``.
+
+    They were not translated, so a published port would refuse every later packet from the same source port.
+    """
+    for flow in [each for each in request(_GET, REQUEST_ALL, FAMILY) if address.packed in each]:
+        parts = attributes(flow[len(FAMILY) :])
+        if _direction(parts[_ORIGINAL]).target == address and not int.from_bytes(parts[_STATUS]) & _SEEN_REPLY:
+            _delete(parts[_ORIGINAL])
+
+
+def _delete(original: bytes) -> None:
+    with suppress(FileNotFoundError):  # The entry has just expired.
+        list(request(_DELETE, REQUEST_WITH_ACK, FAMILY + attribute(_ORIGINAL | _NESTED, original)))
 
 
 def _is_local(direction: Direction) -> bool:

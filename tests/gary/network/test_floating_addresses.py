@@ -114,6 +114,27 @@ def test_a_second_host_finds_the_holder_and_can_take_the_clients_from_it(lan: La
 
 
 @pytest.mark.engine
+@pytest.mark.parametrize("lan", [("10.77.0.", 24)], indirect=True)
+def test_a_client_that_sent_too_early_reaches_a_published_port_from_the_same_source_port(lan: Lan) -> None:
+    def udp(number: int) -> socket.socket:
+        return in_namespace(lan.machines[number].network, lambda: socket.socket(type=socket.SOCK_DGRAM))
+
+    host, hook = lan.machines[1], "type nat hook prerouting priority -100"
+    host.run(["sysctl", "net.ipv4.ip_forward=1"])
+    host.run(["nft", f"table ip t {{ chain c {{ {hook}; fib daddr type local udp dport 9 redirect to 10; }}; }}"])
+    lan.ip(3, f"neigh replace {lan.floating} lladdr {mac(1)} dev eth0")
+    with udp(1) as server, udp(3) as client:
+        server.bind(("", 10))
+        server.settimeout(PATIENCE_S)
+        client.sendto(b"early", (lan.floating, 9))
+        count = ["sysctl", "-n", "net.netfilter.nf_conntrack_count"]
+        wait_until(lambda: int(host.run(count)), PATIENCE_S, "the host tracks the flow")
+        assert lan.hold(1).is_held
+        client.sendto(b"again", (lan.floating, 9))
+        assert server.recv(8) == b"again"
+
+
+@pytest.mark.engine
 def test_the_kernel_removes_an_address_unless_it_is_renewed(lan: Lan) -> None:
     lan.hold(1, lifetime_s=2)
     lan.hold(1, lifetime_s=60)
