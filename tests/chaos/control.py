@@ -25,11 +25,19 @@ class Control:
             _compose(self.host, "down", "--volumes", "--timeout=0")
         self.host = host
         if host is not None:
+            _restore_tags(host)
             try:
-                _compose(host, "up", "--detach")
+                _compose(host, "up", "--detach", "--pull=never")
             except CommandError:  # After a firewall reload, Docker publishes no port until it is restarted.
                 host.engine.restart()
-                _compose(host, "up", "--detach")
+                _compose(host, "up", "--detach", "--pull=never")
+
+
+def _restore_tags(host: Host) -> None:
+    """A prune removes the images' tags, and Gary's containers have the images under other names."""
+    for slot, tag in (("db/1", application.DATABASE_IMAGE), ("uploads/1", application.IMAGE)):
+        for container in host.engine.containers(f"gary.slot={slot}"):
+            host.docker("tag", host.engine.ask("GET", f"/containers/{container.id}/json")["Image"], tag)
 
 
 def _compose(host: Host, *arguments: str) -> None:
