@@ -26,7 +26,10 @@ SOURCES = [*sorted((SIMULATIONS / "checkers").glob("*.py")), SIMULATIONS / "obse
 COMPARES_DECISIONS = "decisions.py"
 """This checker runs the product's decisions for two members and only expects equal results."""
 
-DATA_MODULES = {f"gary.core.deployments.documents.{name}" for name in ("document", "document_entries", "state")}
+DATA_MODULES = {
+    *(f"gary.core.deployments.documents.{name}" for name in ("document", "document_entries", "state")),
+    "gary.core.deployments.networks.address_holds",
+}
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
     *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot"),
