@@ -50,7 +50,8 @@ from gary.core.io.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.io.io_requests import DataIoRequest, InstallCredentials, IoFailure, RequestIo, ServeSockets
+from gary.core.io.fence_requests import ChangeFences, FreezeContainer
+from gary.core.io.io_requests import ApplyNetwork, DataIoRequest, InstallCredentials, IoFailure, RequestIo, ServeSockets
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
@@ -118,6 +119,8 @@ LOG_FRAME_S = 0.0002
 """The delay per log frame sent to another node. Gary 0.1 does not acknowledge frames, and a full queue drops them."""
 TRIM_INTERVAL_S = 10.0
 """The interval at which memory is returned. The checks of the host share this wake-up."""
+_URGENT_REQUESTS = (ApplyNetwork, ChangeFences, FreezeContainer)
+"""Clients wait for what follows these, so their answers do not wait behind documents."""
 _DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
@@ -594,7 +597,8 @@ class Daemon:
             answer = await self._sockets.answer(effect.question)
         else:
             answer = await self._io.answer(effect.question)
-        self._enqueue(lambda agent, now: agent.answered(effect.number, answer, now))
+        pass_on = self._input if isinstance(effect.question, _URGENT_REQUESTS) else self._enqueue
+        pass_on(lambda agent, now: agent.answered(effect.number, answer, now))
 
     async def _operate(self, effect: CreateContainer | StartContainer | StopContainer) -> None:
         runtime = self._runtimes[effect.runtime]

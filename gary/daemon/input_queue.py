@@ -12,6 +12,8 @@ from collections.abc import Callable
 
 TURN_S = 0.01
 """A turn ends with the first input that finishes after this long."""
+PAUSE_S = 0.001
+"""The time between two turns. Running a program takes ten iterations of the loop, which must not each wait for one."""
 INPUTS_MAX = 4096
 SIZE_BYTES_MAX = 8 << 20
 
@@ -36,7 +38,7 @@ class InputQueue:
             return
         self._waiting.append((run, size_bytes))
         self._size_bytes += size_bytes
-        self._schedule()
+        self._turn = self._turn or self._loop.call_soon(self._take_turn)
         while len(self._waiting) > INPUTS_MAX or self._size_bytes > SIZE_BYTES_MAX:
             self.overflows += 1
             self._run_next()
@@ -46,18 +48,13 @@ class InputQueue:
         self._is_closed = True
         self._waiting.clear()
 
-    def _schedule(self) -> None:
-        if self._waiting and self._turn is None:
-            self._turn = self._loop.call_soon(self._take_turn)
-
     def _take_turn(self) -> None:
         until = self._loop.time() + TURN_S
         try:
             while self._waiting and self._loop.time() < until:
                 self._run_next()
         finally:  # A bug in handling one input must not stop the others.
-            self._turn = None
-            self._schedule()
+            self._turn = self._loop.call_later(PAUSE_S, self._take_turn) if self._waiting else None
 
     def _run_next(self) -> None:
         run, size_bytes = self._waiting.popleft()

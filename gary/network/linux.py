@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import shutil
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -59,7 +60,10 @@ _FAILING_S: Final = 4.0
 _QUIET_S: Final = 570.0
 """For this long after a full repair, a periodic one skips the router unless there is a sign of damage."""
 _BURST_S: Final = 10.0
-"""For this long after a full repair, a change runs only the affected setup steps. A deploy causes many changes."""
+"""For this long after a full repair, a change runs only the affected setup steps. A deploy causes many changes.
+
+So does a lost peer that returns, and clients wait for those. No full repair begins for this long after that.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +118,7 @@ class LinuxNetwork:
         self._plan = _plan(Wanted(), settings)
         self._done: dict[int, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
-        self._repaired_at = 0.0
+        self._repaired_at = self._regained_at = -math.inf
         self._repaired_links = 0
         """The host's device change counter at that time."""
         self._is_kept_repaired = False
@@ -148,10 +152,13 @@ class LinuxNetwork:
         async with self._lock:
             if wanted.unheard and self._namespace.identity and self._tunnel.name in (await self._list_devices()).links:
                 wanted = wanted.keeping(await self._tunnel.peers())
+            lost = {peer.key for peer in self._plan.requested.peers if peer.is_lost}
+            if any(peer.key in lost and not peer.is_lost for peer in wanted.peers):
+                self._regained_at = time.monotonic()
             if self._is_quiet():  # A full repair would delay the next change, by seconds on a busy host.
                 if wanted == self._plan.requested:
                     self._quiet_repairs += 1  # DNS and ingress have helper processes, whose state no event announces.
-            elif wanted == self._plan.requested or time.monotonic() > self._repaired_at + _BURST_S:
+            elif self._is_repair_due(wanted):
                 self._done.clear()
                 self._repaired_at, self._repaired_links = time.monotonic(), self._bridges.changes
             if wanted != self._plan.requested:
@@ -164,6 +171,10 @@ class LinuxNetwork:
         if failures:
             taken = [port for each in failures for port in each.taken_ports]
             raise NetworkFailed("; ".join(map(str, failures)), taken_ports=taken)
+
+    def _is_repair_due(self, wanted: Wanted) -> bool:
+        since = time.monotonic() - _BURST_S
+        return self._regained_at < since and (wanted == self._plan.requested or self._repaired_at < since)
 
     def _is_quiet(self) -> bool:
         """Whether the router is watched for damage, all peers answer, and no device of the host has changed."""

@@ -19,6 +19,8 @@ from gary.cli.demo.cluster import free_ports
 from gary.config import AgentConfig
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect
+from gary.core.io.fence_requests import FreezeContainer
+from gary.core.io.io_requests import MeasureLogs, RequestIo
 from gary.daemon.daemon import Daemon
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime import linux_processes
@@ -126,6 +128,15 @@ async def test_an_exception_after_one_write_does_not_stop_later_writes(
         await failed.wait()
         await answer(started, "deploy", {"spec": second})
         unanswered.cancel()
+
+
+async def test_the_answer_to_a_thaw_does_not_wait_behind_other_inputs(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with daemon() as started:
+        answered: list[int] = []
+        monkeypatch.setattr(Agent, "answered", lambda agent, number, answer, now: answered.append(number) or [])
+        await started._handle_io_request(RequestIo(-1, MeasureLogs({})))
+        await started._handle_io_request(RequestIo(-2, FreezeContainer("process", "db", is_frozen=False)))
+        assert [number for number in answered if number < 0] == [-2]
 
 
 async def test_the_events_of_a_removed_application_leave_the_disk() -> None:

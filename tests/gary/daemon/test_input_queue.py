@@ -33,6 +33,16 @@ async def test_other_callbacks_run_between_slow_inputs_which_keep_their_order():
     assert seen == [0, "probe", 1, "probe", 2, "probe"]
 
 
+async def test_a_chain_of_callbacks_does_not_wait_for_a_turn_at_each_step():
+    queue, turns = InputQueue(asyncio.get_running_loop()), []
+    for _ in range(20):
+        queue.put(lambda: turns.append(time.sleep(TURN_S)))
+    for _ in range(20):
+        await asyncio.sleep(0)
+    queue.close()
+    assert len(turns) < 10
+
+
 async def test_a_full_queue_runs_its_oldest_inputs_at_once_and_drops_none():
     queue, seen = InputQueue(asyncio.get_running_loop()), []
     for number in range(INPUTS_MAX + 2):

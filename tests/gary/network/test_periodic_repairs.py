@@ -10,7 +10,7 @@ import pytest
 from gary.network.base import Wanted
 from gary.network.damage_watch import CHECK_S
 from gary.network.linux import _BURST_S
-from gary.network.testing import SHOP, network
+from gary.network.testing import SHOP, network, part
 from tests.gary.network.hosts import PATIENCE_S, Host, hosts
 
 pytestmark = pytest.mark.engine
@@ -73,3 +73,12 @@ def test_a_change_long_after_the_last_repair_runs_only_its_own_steps() -> None:
         wait_until_quiet(host, Wanted((shop,)))
         time.sleep(_BURST_S)
         assert not repairs_router(host, Wanted((replace(shop, names=(("new", ()),)),)))
+
+
+def test_the_changes_after_a_lost_peer_returns_wait_for_no_repair() -> None:
+    with hosts(2) as (host, other):
+        shop, peer = network(SHOP, 1), other.peer(part(SHOP, 2))
+        set_up(host, Wanted((shop,), (replace(peer, is_lost=True),)))
+        host.make_bridge(shop)
+        assert host.agent.apply(Wanted((shop,), (peer,))) == ""
+        assert not repairs_router(host, Wanted((shop,), (peer,)))
