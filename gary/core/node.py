@@ -234,6 +234,7 @@ class Node:
             self.shared_networks,
             self.engines,
             self.evaluate,
+            lambda: self.advertising.is_leaving,
         )
         self.orphans = Orphans(
             self.node,

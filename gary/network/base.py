@@ -171,12 +171,14 @@ class Wanted:
 
     ``unheard`` has the subnets of hosts whose agents have not been in contact since this agent started. These subnets
     stay routed to their current peers. ``probe_address`` is where this host sends probes from and answers them.
+    ``stays_ready``: networks are likely to follow, so a driver may set up or keep what they all need.
     """
 
     networks: tuple[PrivateNetwork, ...] = ()
     peers: tuple[Peer, ...] = ()
     unheard: tuple[str, ...] = ()
     probe_address: str = ""
+    stays_ready: bool = False
 
     def keeping(self, present: Iterable[Peer]) -> Wanted:
         """Return this state plus the currently configured peers, from ``present``, that route an ``unheard`` subnet."""

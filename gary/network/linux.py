@@ -164,7 +164,11 @@ class LinuxNetwork:
             if wanted != self._plan.requested:
                 self._plan = _plan(wanted, self._settings)
             failures = list(map(NetworkFailed, self._plan.errors))
-            if self._plan.valid.networks or any(peer.is_probed for peer in self._plan.valid.peers):
+            if (
+                wanted.stays_ready
+                or self._plan.valid.networks
+                or any(peer.is_probed for peer in self._plan.valid.peers)
+            ):
                 failures += await self._set_up()
             else:
                 await self._take_down()

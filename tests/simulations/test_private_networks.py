@@ -9,6 +9,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.deployments.networks.addresses import RangeClaim
+from gary.network.base import Wanted
 from gary.spec import DEFAULT_NETWORK, Constraint, Network, Port, Service, Spec
 from simulations.checkers.connections import Connections
 from simulations.cluster import Cluster
@@ -304,3 +305,15 @@ def test_a_network_changes_its_range_for_the_only_host_that_a_service_may_run_on
     pinned = Service("worker", image="worker", constraints=(Constraint("node.hostname", True, host.name),))
     settled(cluster, replace(SHOP, services=(*SHOP.services, pinned)))
     assert cluster.run_until(lambda: all_reach(cluster) and reaches(cluster, "worker/1", "db") != "", 30.0)
+
+
+def test_a_host_in_a_cluster_is_ready_for_networks_before_the_first_deploy_and_until_it_leaves() -> None:
+    def is_ready(host: Host) -> bool:
+        return host.agent.here.networks._applied.stays_ready
+
+    alone, cluster = (cluster_of(count, 1, has_private_networks=True) for count in (1, 3))
+    alone.run(5.0)
+    cluster.run(5.0)
+    assert [is_ready(host) for host in (*alone.hosts, *cluster.hosts)] == [False, True, True, True]
+    cluster.post(cluster.hosts[0], "leave", {})
+    assert cluster.run_until(lambda: cluster.hosts[0].agent.here.networks._applied == Wanted(), 5.0, 0.01)

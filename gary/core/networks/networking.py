@@ -38,7 +38,7 @@ from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment
-from gary.spec import Service
+from gary.spec import RuntimeName, Service
 from gary.spec.networks import PRIVATE
 from gossip import Swim
 
@@ -70,6 +70,7 @@ class Networking:
         shared_networks: SharedNetworks,
         engines: Engines,
         evaluate: Callable[[DeploymentId], None],
+        is_leaving: Callable[[], bool],
     ) -> None:
         self.are_on = settings.tunnel_port > 0
         self.mtu = settings.network_mtu
@@ -85,6 +86,7 @@ class Networking:
         self._shared = shared_networks
         self._engines = engines
         self._evaluate = evaluate
+        self._is_leaving = is_leaving
         self._cache = NetworkCache(swim.node, cluster, deployments, shared_networks.of)
         self._sockets = ClusterSockets(swim.node, clock, questions, events, engines, deployments, self._cache, evaluate)
         self._silent = SilentPeers(clock, cluster, swim, conditions, questions, self._tunnel_to, self._peer_changed)
@@ -119,7 +121,7 @@ class Networking:
         """How many times the desired configuration has been computed."""
         self._applied_revision = 0
         """How many of those configurations have been applied, or needed no change."""
-        self._has_applied = False
+        self._has_applied = self._stays_ready = False
         self._is_due = False
         self._is_busy = False
         """True while a request is in progress, or while waiting for the profiles of peers."""
@@ -225,6 +227,8 @@ class Networking:
         if not self.are_on or self._is_busy:
             return
         self._track_deployments()
+        if self._should_stay_ready() != self._stays_ready:
+            self._stays_ready, self._is_due = not self._stays_ready, True
         if not self._is_due and not self._paths.is_due:
             return
         if self._is_starting_up():
@@ -245,6 +249,17 @@ class Networking:
             applied, failed = partial(self._on_applied, wanted), partial(self._finish_apply, wanted, RETRY_S)
             self._questions.ask(ApplyNetwork(wanted), applied, failed)
         self._sockets.consider()
+
+    def _should_stay_ready(self) -> bool:
+        """Whether to have the router even without networks, so that a cluster's first deploy need not wait for it.
+
+        Containers from before a loss of the agent's state may still use the router as it is.
+        """
+        if self._swim.known < 2 or self._is_leaving():
+            return False
+        if self._stays_ready:
+            return True
+        return RuntimeName.DOCKER in self._engines.answering() and (self._has_applied or not self._engines.containers())
 
     def _track_deployments(self) -> None:
         """Track which deployments have networks on this host, and clean up after those that are gone.
@@ -384,7 +399,7 @@ class Networking:
             mtus = tuple((route.subnet, route.mtu) for route in own if route.mtu)
             peers[node] = replace(peer, subnets=tuple(route.subnet for route in own), mtus=mtus)
         address = probe_address(self._swim.node) if peers or unheard else ""
-        return Wanted(self.networks(), tuple(peers.values()), tuple(unheard), address)
+        return Wanted(self.networks(), tuple(peers.values()), tuple(unheard), address, self._stays_ready)
 
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """Return the private networks that this host should have."""
