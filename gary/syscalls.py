@@ -65,6 +65,11 @@ def malloc_trim() -> None:
         _LIBC.malloc_trim(ctypes.c_size_t(0))
 
 
+def fallocate(descriptor: int, offset: int, size_bytes: int) -> None:
+    """Reserve a part of a file. Unlike ``posix_fallocate``, this never writes, so others may use the file meanwhile."""
+    _check_errno(_LIBC.fallocate(descriptor, 0, ctypes.c_int64(offset), ctypes.c_int64(size_bytes)))
+
+
 def syncfs(descriptor: int) -> None:
     """Flush the file system that holds ``descriptor``. Linux reports its write errors from version 5.8 on."""
     _check_errno(_LIBC.syncfs(descriptor))

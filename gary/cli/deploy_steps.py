@@ -105,6 +105,7 @@ def wait_and_report(
     client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
 ) -> None:
     from gary.cli.deploy_wait import wait_until_converged
+    from gary.cli.first_copies import copy_warnings
     from gary.cli.output.problems import spread_warnings
 
     started, name = time.monotonic(), str(answer.get("name"))
@@ -114,7 +115,7 @@ def wait_and_report(
         )
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
     warn_about_networks(status)
-    for line in spread_warnings(status):
+    for line in (*spread_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(*wrapped(line))
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))

@@ -449,6 +449,10 @@ class Agent:
         groups = list(here.replicator.all_groups())
         copy_ages_s = (age_s for group in groups for age_s in group.late_copies.ages_s().values())
         kept_by_group = (kept_snapshots(g.local.store.snapshots, g.local.record, here.node) for g in groups)
+        rates = sorted(
+            (g.local.deployment.id, g.local.store.load.written_bytes_per_day(here.clock.now)) for g in groups
+        )
+        written_by_image = dict(rates)  # An application's groups share one, and the busiest has the latest figure.
         return {
             "alive_members": len(here.cluster.alive),
             "known_members": here.swim.known,
@@ -468,5 +472,6 @@ class Agent:
             "copy_age_seconds": max(copy_ages_s, default=0.0),
             "copies_late": sum(group.late_copies.count for group in groups),
             "copies_damaged": sum(bool(group.local.store.damage) for group in groups),
+            "replication_written_bytes_per_day": sum(written_by_image.values()),
             "snapshots_kept": sum(map(len, kept_by_group)),
         }

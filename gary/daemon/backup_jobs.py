@@ -39,7 +39,7 @@ from gary.core.io.backup_requests import (
 )
 from gary.core.io.io_requests import IoFailure
 from gary.daemon.data_host import DataHost
-from gary.daemon.data_locations import slots_of
+from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.live_host import LiveHost
 from gary.data import paths
 from gary.data.errors import DataError
@@ -181,14 +181,17 @@ class BackupJobs:
         return tuple(Snapshot(*entry) for entry in await restic.snapshots("gary"))
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
-        mount, reading, locator = request.data.mount, request.reading, await self._data.locator()
-        if request.snapshot is None:
-            location = await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)
-            path = location.path
-            if location.volume and reading is Reading.FIRST:  # The writers will be stopped for the final pass.
-                await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
-        else:
-            path = await self._live().path_in(request.snapshot, mount)
+        mount, locator = request.data.mount, await self._data.locator()
+        if request.snapshot is not None:
+            async with self._live().path_in(request.snapshot, mount) as path:
+                return await self._save_path(job, restic, request, path, locator)
+        location = await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)
+        if location.volume and request.reading is Reading.FIRST:  # The writers will be stopped for the final pass.
+            await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
+        return await self._save_path(job, restic, request, location.path, locator)
+
+    async def _save_path(self, job: _Job, restic: Restic, request: SaveData, path: Path, locator: DataLocator) -> Saved:
+        mount, reading = request.data.mount, request.reading
         if job.repository is not None and job.repository.is_relative_to(path):
             raise DataError(f"the repository is inside {mount}, which is part of the backup")
         live = [slot for slot in slots_of(request.owner) if request.owner.services[slot.slot].backup.live]

@@ -35,9 +35,12 @@ class _Watch:
         self.transaction = self.transaction or directory.transaction_of(self.name)
         has_changed = not self.transaction or btrfs.has_changed(directory.live, self.transaction)
         # On the host's own btrfs, a commit would also flush the writes of all other programs.
-        if not has_changed and (is_last or isinstance(directory.disk, ImageDisk)):
-            btrfs.commit(directory.live)
-            has_changed = btrfs.has_changed(directory.live, self.transaction)
+        is_image = isinstance(directory.disk, ImageDisk)
+        if not has_changed and (is_last or (is_image and btrfs.has_unwritten_data(directory.live))):
+            has_changed = not is_last and [*directory.disk.root.iterdir()] == [directory.path]
+            if not has_changed:  # The data may be that of another store.
+                btrfs.commit(directory.live)
+                has_changed = btrfs.has_changed(directory.live, self.transaction)
         if has_changed or is_last:
             self.result.set_result(has_changed)
 

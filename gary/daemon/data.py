@@ -85,6 +85,8 @@ class HostData:
     async def close(self) -> None:
         if self._backups is not None:
             await self._backups.close()
+        if self._snapshots is not None:
+            await self._snapshots.close()
 
     def _has_records(self) -> bool:
         return any(self._config.copies_dir.glob("*")) or any(self._config.holds_dir.glob("*"))

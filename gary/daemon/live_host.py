@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
-from gary.core.io.data_requests import FindData
+from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
 from gary.daemon.data_host import DataHost
@@ -22,9 +22,9 @@ from gary.daemon.snapshot_host import SnapshotHost
 from gary.data import paths
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
-from gary.data.live_data import Entry, LiveData
+from gary.data.live_data import Entry, LiveData, Origin
 from gary.data.snapshots import HeldSnapshot, Store
-from gary.data.store_directory import DATA, StoreDirectory
+from gary.data.store_directory import DATA, StoreDirectory, reading
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.spec import Mount, MountType
@@ -59,27 +59,29 @@ class LiveHost:
         """Execute a ``FindData`` request for a snapshot."""
         owner = request.owner
         try:
-            data = await self._data_of(snapshot)
-            anonymous = (
-                mount
-                for mount in (entry.mount for entry in await asyncio.to_thread(data.filled))
-                if mount.kind is DataKind.ANONYMOUS and mount.slot in owner.services
-                if mount.name not in covered_targets(owner.application, owner.services[mount.slot])
-            )
-            return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
+            async with self._reading(snapshot) as data:
+                anonymous = (
+                    mount
+                    for mount in (entry.mount for entry in await asyncio.to_thread(data.filled))
+                    if mount.kind is DataKind.ANONYMOUS and mount.slot in owner.services
+                    if mount.name not in covered_targets(owner.application, owner.services[mount.slot])
+                )
+                return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
         except (DataError, OSError) as error:
             return IoFailure(paths.describe(error))
 
     async def find_exported(self, request: FindExported) -> tuple[ExportedData, ...] | IoFailure:
         try:
-            data = await self._data_of(HeldSnapshot(request.store, request.name))
-            return await self._importer.find_exported(data, request.owner)
+            async with self._reading(HeldSnapshot(request.store, request.name)) as data:
+                return await self._importer.find_exported(data, request.owner)
         except (DataError, RuntimeFailure, OSError) as error:
             return IoFailure(paths.describe(error))
 
-    async def path_in(self, snapshot: HeldSnapshot, mount: DataMount) -> Path:
-        """Return the place of ``mount`` in a snapshot. Raises ``DataError`` or ``OSError``."""
-        return await asyncio.to_thread((await _entry(await self._data_of(snapshot), mount)).path_of, mount)
+    @asynccontextmanager
+    async def path_in(self, snapshot: HeldSnapshot, mount: DataMount) -> AsyncIterator[Path]:
+        """Yield the place of ``mount`` in a snapshot, to read during the block. Raises ``DataError`` or ``OSError``."""
+        async with self._reading(snapshot) as data:
+            yield await asyncio.to_thread((await _entry(data, mount)).path_of, mount)
 
     async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """Return the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
@@ -102,9 +104,7 @@ class LiveHost:
             pending = await self._not_imported(mounts)
             if runs:
                 pending += await self._importer.exported(mounts.locator, live, owner)
-                if pending:
-                    await asyncio.to_thread(directory.disk.make_room, await size_of(pending))
-                await self._importer.finish(live, await self._importer.stage(live, owner, pending))
+                await self._importer.finish(live, await self._stage(directory, live, owner, pending))
             ordinary = [] if runs else [original.stage.mount for original in pending]
             placed = [await asyncio.to_thread(mounts.redirected, mount, ordinary) for mount in request.service.mounts]
 
@@ -127,15 +127,25 @@ class LiveHost:
         is_new = not await asyncio.to_thread(lambda: directory.has_live_data)
         live = LiveData(await asyncio.to_thread(directory.begin_live) / DATA) if is_new else await _live(directory)
         originals = await self._importer.replacing(live, request.owner, request.mounts)
-        await asyncio.to_thread(directory.disk.make_room, await size_of(originals))
-        staged = await self._importer.stage(live, request.owner, originals)
+        staged = await self._stage(directory, live, request.owner, originals)
         if is_new:  # Only now, so that live data never exists without a complete copy of each mount.
             await asyncio.to_thread(directory.commit_live)
         await self._importer.finish(await _live(directory), staged)
 
-    async def _data_of(self, snapshot: HeldSnapshot) -> LiveData:
+    async def _stage(
+        self, directory: StoreDirectory, live: LiveData, owner: DataOwner, originals: Sequence[Original]
+    ) -> dict[Origin, Original]:
+        if size_bytes := await size_of(originals):
+            await asyncio.to_thread(directory.disk.make_room, size_bytes)
+        async with _in_thread(directory.disk.expecting(size_bytes)):
+            return await self._importer.stage(live, owner, originals)
+
+    @asynccontextmanager
+    async def _reading(self, snapshot: HeldSnapshot) -> AsyncIterator[LiveData]:
         directory = await self._snapshots.open(snapshot.store)
-        return LiveData(await asyncio.to_thread(directory.existing, snapshot.name) / DATA)
+        path = await asyncio.to_thread(directory.existing, snapshot.name)
+        async with _in_thread(reading(path)):
+            yield LiveData(path / DATA)
 
     async def _not_imported(self, mounts: LiveMounts) -> list[Original]:
         await self._importer.recover(mounts.locator, mounts.live, mounts.owner)
@@ -155,6 +165,16 @@ class LiveHost:
     async def _opened(self, store: Store) -> AsyncIterator[StoreDirectory]:
         async with self._turns.setdefault(store, asyncio.Lock()):
             yield await self._snapshots.open(store)
+
+
+@asynccontextmanager
+async def _in_thread(blocking: AbstractContextManager[None]) -> AsyncIterator[None]:
+    stack = ExitStack()
+    await asyncio.to_thread(stack.enter_context, blocking)
+    try:
+        yield
+    finally:
+        await asyncio.to_thread(stack.close)
 
 
 async def _live(directory: StoreDirectory) -> LiveData:

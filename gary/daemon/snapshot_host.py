@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -27,17 +28,18 @@ from gary.core.io.snapshot_requests import (
 )
 from gary.daemon.change_watch import ChangeWatch
 from gary.daemon.content import HostContent
+from gary.daemon.image_shrinking import keep_small
 from gary.daemon.write_check import write_error
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox_check import check_receiving
-from gary.data.snapshots import PulledSnapshot, Store, WriteCheck
+from gary.data.snapshots import PulledSnapshot, Store, StoreContents, WriteCheck
 from gary.data.store_directory import StoreDirectory
 from gary.data.store_disks import ImageDisk
 from gary.data.stores import Stores
 from gary.transfer.base import Interruption, Ticket
 from gary.transfer.errors import Interrupted, TransferFailed
-from gary.transfer.ipc import Admit, DropSnapshot, ReceiveSnapshot, SnapshotOffer
+from gary.transfer.ipc import SMALL_BYTES_MAX, Admit, DropSnapshot, ReceiveSnapshot, SnapshotOffer
 
 _UNEXPECTED_BYTES_MAX = 2**30
 """A pull may take twice the space that it was expected to need, and this much more."""
@@ -57,10 +59,10 @@ class _Pull:
         self.directory = directory
         self.expiry: asyncio.TimerHandle | None = None
         self.dropping: asyncio.Task[None] | None = None
-        directory.disk.promise(request.size_bytes)
+        directory.disk.make_room(request.size_bytes)
         with ExitStack() as stack:
             stack.callback(directory.end_receiving)
-            stack.callback(directory.disk.release, request.size_bytes)
+            stack.enter_context(directory.disk.expecting(request.size_bytes))
             self.reserve_bytes = directory.begin_receiving()
             self.end = stack.pop_all().close
 
@@ -76,6 +78,12 @@ class SnapshotHost:
         self._interrupted: dict[Store, _Pull] = {}
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
+        self._shrinking: asyncio.Task[None] | None = None
+
+    async def close(self) -> None:
+        if self._shrinking is not None:
+            self._shrinking.cancel()
+            await asyncio.wait([self._shrinking])
 
     async def open(self, store: Store) -> StoreDirectory:
         """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``.
@@ -84,6 +92,7 @@ class SnapshotHost:
         """
         if not self._can_receive and not await asyncio.to_thread(self._stores.has, store):
             await self._check_receiving()
+        self._shrinking = self._shrinking or asyncio.create_task(keep_small(self._stores))
         return await asyncio.to_thread(self._stores.open, store)
 
     async def _check_receiving(self) -> None:
@@ -116,8 +125,6 @@ class SnapshotHost:
             return await self._offer(request)
         directory = await self.open(request.store)
         match request:
-            case OpenStore(_, size_bytes):
-                directory.disk.sizes[directory.path] = size_bytes
             case ScrubSnapshot(_, name, cursor, now_s, is_newest):
                 return await asyncio.to_thread(
                     directory.scrub,
@@ -130,15 +137,7 @@ class SnapshotHost:
             case PullSnapshot():
                 transferred_bytes = await self._pull(directory, request)
                 return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
-            case TakeSnapshot(_, name, note):
-                await _take(directory, name, note)
-            case StartFromSnapshot(_, name):
-                await asyncio.to_thread(directory.start_from, name)
-            case DiscardLiveData():
-                await asyncio.to_thread(directory.discard_live)
-            case DeleteSnapshots(_, names):
-                await asyncio.to_thread(directory.delete, names)
-        return await asyncio.to_thread(directory.contents)
+        return await asyncio.to_thread(_change, directory, request)
 
     def _check(self, store: Store) -> WriteCheck:
         directory = self._stores.find(store)
@@ -152,10 +151,8 @@ class SnapshotHost:
             self._stores.unmount(store)
 
     async def _offer(self, request: OfferSnapshot) -> Ticket | None:
-        directory = await asyncio.to_thread(self._stores.find, request.store)
-        path = await asyncio.to_thread(directory.existing, request.name)
-        parent = await asyncio.to_thread(directory.existing, request.parent) if request.parent else None
-        offer, tls = SnapshotOffer(_key(request), path, parent), self._content.credentials
+        offer = await asyncio.to_thread(lambda: _offer_of(self._stores.find(request.store), request))
+        tls = self._content.credentials
         admit = Admit(request.store.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
         return (await self._content.open_cache().ask_worker(admit)).ticket
 
@@ -173,7 +170,7 @@ class SnapshotHost:
         )
         receiving = asyncio.ensure_future(self._content.open_cache().ask_worker(receive))
         try:
-            while request.shared_bytes and not (await asyncio.wait([receiving], timeout=_GROW_S))[0]:
+            while not (await asyncio.wait([receiving], timeout=_GROW_S))[0]:
                 await asyncio.to_thread(directory.disk.grow)
             transferred_bytes = (await receiving).received_bytes
             await asyncio.to_thread(directory.commit_received, request.name, request.parent)
@@ -226,15 +223,40 @@ class SnapshotHost:
         return pull.dropping
 
 
-async def _take(directory: StoreDirectory, name: str, note: str) -> None:
-    if await asyncio.to_thread(directory.has, name):
+def _change(directory: StoreDirectory, request: SnapshotRequest) -> StoreContents:
+    match request:
+        case OpenStore(_, size_bytes):
+            directory.disk.sizes[directory.path] = size_bytes
+        case TakeSnapshot():
+            _take(directory, request)
+        case StartFromSnapshot(_, name):
+            directory.start_from(name)
+        case DiscardLiveData():
+            directory.discard_live()
+        case DeleteSnapshots(_, names):
+            directory.delete(names)
+    return directory.contents()
+
+
+def _take(directory: StoreDirectory, request: TakeSnapshot) -> None:
+    if directory.has(request.name):
         return
+    if request.is_routine:
+        directory.rewrite_aged_data()
     try:
-        record = await asyncio.to_thread(directory.begin_snapshot, name, note)
-        await asyncio.to_thread(directory.commit_snapshot, record)
+        directory.commit_snapshot(directory.begin_snapshot(request.name, request.note))
     except (DataError, OSError):
-        await asyncio.to_thread(directory.delete, (name,))
+        directory.delete((request.name,))
         raise
+
+
+def _offer_of(directory: StoreDirectory, request: OfferSnapshot) -> SnapshotOffer:
+    path = directory.existing(request.name)
+    if not request.parent:
+        return SnapshotOffer(_key(request), path, None)
+    parent, written = directory.existing(request.parent), {s.name: s.written_bytes for s in directory.stored()}
+    changed_bytes = abs(written.get(request.name, math.inf) - written.get(request.parent, 0))
+    return SnapshotOffer(_key(request), path, parent, is_small=changed_bytes <= SMALL_BYTES_MAX)
 
 
 def _key(request: OfferSnapshot | PullSnapshot) -> str:

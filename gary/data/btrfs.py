@@ -9,18 +9,19 @@ import errno
 import fcntl
 import os
 import struct
+import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 _NONE, _IN, _OUT, _BOTH = range(4)
 _ROOT_INODE: Final = 256
-_ROOT_TREE, _CHUNK_TREE = 1, 3
+_ROOT_TREE, _CHUNK_TREE, _DEVICE_TREE = 1, 3, 4
 _ORPHANS: Final = 2**64 - 5
 _LARGEST: Final = 2**64 - 1
-_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_REF, _CHUNK_ITEM = 48, 108, 156, 228
+_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_REF, _DEVICE_EXTENT, _CHUNK_ITEM = 48, 108, 156, 204, 228
 _CHUNKS: Final = 256
 _DATA_CHUNK: Final = 1
 _REGULAR_EXTENT: Final = 1
@@ -30,7 +31,7 @@ _ROOT_IS_READ_ONLY: Final = 1
 
 _VOLUME: Final = struct.Struct("=q4088s")
 _VOLUME_V2: Final = struct.Struct("=q8xQ32x4040s")
-_SUBVOLUME_INFO: Final = struct.Struct("=Q280xQ16s16s16s8xQ144x")
+_SUBVOLUME_INFO: Final = struct.Struct("=Q280xQ16s16s16sQQ144x")
 _INODE_LOOKUP: Final = struct.Struct("=QQ4080s")
 _RECEIVED: Final = struct.Struct("=16s184x")
 _DEVICE_INFO: Final = struct.Struct("=Q16xQQ3032x1024s")
@@ -39,6 +40,10 @@ _HEADER_BYTES: Final = 32
 _FOUND: Final = struct.Struct("=8xQQIIQ")
 """The header of an item that a search has found, and the next eight bytes, where an extent has its transaction."""
 _EXTENT: Final = struct.Struct("<QQ4xBQ16xQ")
+_PIECE: Final = struct.Struct("<16xB3xBQQ8xQ")
+_DEVICE_CHUNK: Final = struct.Struct("<24xQ")
+_DEFRAGMENT: Final = struct.Struct("=QQQI20x")
+_FILE_SYSTEM_INFO: Final = struct.Struct("=16x16s992x")
 _CHUNK: Final = struct.Struct("<24xQ24xQ")
 _SCRUB: Final = struct.Struct("=4Q24x4Q936x")
 _DEVICE_STATS: Final = struct.Struct("=QQ16xQ8xQQ968x")
@@ -54,6 +59,7 @@ _Item = tuple[_Key, memoryview]
 class Subvolume:
     """``parent_uuid``: the ``uuid`` of the subvolume of which it is a snapshot. ``btrfs receive`` sets
     ``received_uuid`` and then ``is_read_only``. ``transaction``: the one that created it.
+    ``changed_in``: the last one that has changed an inode. Data that is only in the page cache does not count.
     """
 
     id: int
@@ -62,6 +68,7 @@ class Subvolume:
     received_uuid: bytes
     is_read_only: bool
     transaction: int
+    changed_in: int
 
     @property
     def is_complete(self) -> bool:
@@ -75,6 +82,17 @@ class Device:
     path: Path
     size_bytes: int
     unallocated_bytes: int
+
+
+class Piece(NamedTuple):
+    """A part of a file, in the extent at ``address``. ``is_plain``: it is neither compressed nor only preallocated."""
+
+    inode: int
+    offset: int
+    size_bytes: int
+    address: int
+    extent_bytes: int
+    is_plain: bool
 
 
 def is_btrfs(path: Path) -> bool:
@@ -92,10 +110,11 @@ def subvolume(path: Path) -> Subvolume | None:
     try:
         if path.lstat().st_ino != _ROOT_INODE:
             return None
-        id, flags, *uuids, transaction = _SUBVOLUME_INFO.unpack(_call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size)))
+        info = _call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size))
     except FileNotFoundError:
         return None
-    return Subvolume(id, uuids[0], uuids[1], uuids[2], bool(flags & _ROOT_IS_READ_ONLY), transaction)
+    id, flags, *uuids, changed_in, transaction = _SUBVOLUME_INFO.unpack(info)
+    return Subvolume(id, uuids[0], uuids[1], uuids[2], bool(flags & _ROOT_IS_READ_ONLY), transaction, changed_in)
 
 
 def create(path: Path) -> None:
@@ -135,8 +154,15 @@ def nested(path: Path, id: int) -> dict[int, str]:
 
 
 def has_changed(path: Path, after_transaction: int) -> bool:
-    """Whether a subvolume's tree is newer than a transaction. Writes that nothing has synced show after ``commit``."""
-    return any(_changes(path, after_transaction))
+    """Whether a subvolume is newer than a transaction. Data that nothing has synced shows after ``commit``."""
+    found = subvolume(path)
+    return (found is not None and found.changed_in > after_transaction) or any(_changes(path, after_transaction))
+
+
+def has_unwritten_data(path: Path) -> bool:
+    """Whether any file of the file system has data that is only in the page cache, or is on its way to the disk."""
+    (id,) = _FILE_SYSTEM_INFO.unpack(_call(path, _OUT, 31, bytes(_FILE_SYSTEM_INFO.size)))
+    return int(Path(f"/sys/fs/btrfs/{uuid.UUID(bytes=id)}/allocation/data/bytes_may_use").read_bytes()) > 0
 
 
 def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:
@@ -175,6 +201,21 @@ def extents_from(path: Path, inode: int, offset: int) -> Iterator[tuple[int, int
         if key[1] == _EXTENT_DATA:
             *_, kind, address, size_bytes = _EXTENT.unpack(item) if len(item) == _EXTENT.size else (0, 0, 0)
             yield key[0], key[2], size_bytes if kind == _REGULAR_EXTENT and address else 0
+
+
+def pieces(path: Path, first: tuple[int, int] = (0, 0), last: tuple[int, int] = (_LARGEST, 0)) -> Iterator[Piece]:
+    """Yield the pieces of a subvolume's files that have space on the disk, between two pairs of inode and offset."""
+    for key, item in _search(path, 0, (first[0], _EXTENT_DATA, first[1]), (last[0], _EXTENT_DATA, last[1])):
+        if key[1] == _EXTENT_DATA and len(item) == _PIECE.size:
+            compression, kind, address, extent_bytes, size_bytes = _PIECE.unpack(item)
+            if kind and address:  # Neither inline data nor a hole.
+                is_plain = kind == _REGULAR_EXTENT and not compression
+                yield Piece(key[0], key[2], size_bytes, address, extent_bytes, is_plain)
+
+
+def rewrite(file: int, offset: int, size_bytes: int) -> None:
+    """Have a part of an open file written to a new place. The kernel leaves out a part that has no neighbour."""
+    fcntl.ioctl(file, _request(_IN, 16, _DEFRAGMENT.size), _DEFRAGMENT.pack(offset, size_bytes, 0, 2**32 - 1))
 
 
 def path_of_inode(path: Path, inode: int) -> Path:
@@ -229,9 +270,16 @@ def scrub_chunk(path: Path, offset: int) -> tuple[int, int]:
     return read_bytes, sum(errors)
 
 
-def fill_device(path: Path) -> None:
-    """Grow the file system to the size of its device."""
-    _call(path, _IN, 3, _VOLUME.pack(0, b"max"))
+def last_chunk(path: Path) -> range:
+    """Return the offsets of the chunk that is furthest back on the only device."""
+    found = _search(path, _DEVICE_TREE, (1, _DEVICE_EXTENT, 0), (1, _DEVICE_EXTENT, _LARGEST))
+    start, size_bytes = max((key[2], *_DEVICE_CHUNK.unpack_from(item)) for key, item in found)
+    return range(start, start + size_bytes)
+
+
+def resize(path: Path, size_bytes: int) -> None:
+    """Change the size of the file system. During a balance, the kernel changes nothing and gives no error."""
+    _call(path, _IN, 3, _VOLUME.pack(0, str(size_bytes).encode()))
 
 
 def _search(path: Path, tree: int, first: _Key, last: _Key) -> Iterator[_Item]:

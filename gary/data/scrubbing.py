@@ -75,6 +75,8 @@ def _read(snapshot: Path, inode: int, offsets: range, buffer: mmap.mmap) -> int:
         _log.warning("cannot verify inode %d of %s: its path is too long", inode, snapshot)
         return 0
     try:
+        # btrfs reads compressed data through the page cache, even with O_DIRECT.
+        os.posix_fadvise(file, offsets.start, len(offsets) * _READ_BYTES, os.POSIX_FADV_DONTNEED)
         return sum(os.preadv(file, [buffer], offset) for offset in offsets)
     except OSError as error:
         if error.errno in _DAMAGE:

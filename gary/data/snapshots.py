@@ -9,14 +9,19 @@ from typing import Final, NamedTuple
 from gary.data.base import DataMount
 from gary.identity import DeploymentId
 
+MIB: Final = 2**20
+IMAGE_BYTES_MIN: Final = 256 * MIB
 HEADROOM_BYTES: Final = 2**30
-"""The free space that even a small image should have, because a service may write this much between two checks."""
-FULL_AFTER_GROWTH: Final = 0.6
-"""An image grows until it has ``HEADROOM_BYTES`` free and is at most this full."""
-LIVE_HEADROOM_BYTES: Final = 3 * HEADROOM_BYTES
-"""The free space of an image with live data, if the host has plenty. Programs allocate files of 2 GiB at once."""
+"""What an image reserves beyond ``replicate.size``."""
+LIVE_HEADROOM_BYTES: Final = 5 * 2**29
+"""The unreserved space of an image with live data, if the host has it. Programs allocate files of 2 GiB at once."""
 LIVE: Final = "live"
 """Stands for the live data among the names of snapshots."""
+
+
+def ample_bytes(used_bytes: int) -> int:
+    """Return the space that an image reserves for ``used_bytes`` of data and snapshots."""
+    return max(IMAGE_BYTES_MIN, used_bytes + max(128 * MIB, used_bytes // 6))
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -105,6 +110,14 @@ class HeldSnapshot:
     name: str
 
 
+class DiskActivity(NamedTuple):
+    """What an image's device has done since some earlier time. ``busy_s``: how long it had requests in progress."""
+
+    written_bytes: float = 0
+    busy_s: float = 0
+    flushes: float = 0
+
+
 @dataclass(frozen=True, slots=True)
 class StoreContents:
     """What a store has, durably. Partial snapshots are never listed.
@@ -115,6 +128,7 @@ class StoreContents:
     ``read_errors``: the kernel's count of failed reads and wrong checksums in the image.
     ``damaged_images``: the IDs of the application's images that were set aside. See ``ListedStore``.
     ``unordered_remedy``: what to do if a snapshot can have a rename without the writes before it, or an empty string.
+    ``activity``: that of the image, which an application's stores share. It is None on the host's own btrfs.
     """
 
     path: str
@@ -127,6 +141,7 @@ class StoreContents:
     integrity: Integrity = Integrity()
     damaged_images: tuple[str, ...] = ()
     unordered_remedy: str = ""
+    activity: DiskActivity | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +156,7 @@ class WriteCheck:
 class ListedStore:
     """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
 
-    ``image_bytes``: the size of the image, which an application's stores share, or 0 on the host's own btrfs.
+    ``image_bytes``: the space that the image takes, or 0 on the host's own btrfs. An application's stores share it.
     ``is_set_aside``: it is a damaged image, which can only be removed. ``store.group`` is then the ID of that image.
     """
 

@@ -8,20 +8,22 @@ from __future__ import annotations
 
 import fcntl
 import json
+import logging
 import os
 import re
 import stat
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
 from gary.data import btrfs, paths, scrubbing
+from gary.data.ageing import Rewrites
 from gary.data.errors import DataError
-from gary.data.snapshots import LIVE, Integrity, ScrubCursor, ScrubStep, StoreContents, StoredSnapshot
-from gary.data.store_disks import DAMAGED, MIB, StoreDisk, free_bytes
+from gary.data.snapshots import LIVE, MIB, Integrity, ScrubCursor, ScrubStep, StoreContents, StoredSnapshot
+from gary.data.store_disks import DAMAGED, StoreDisk
 from gary.filesystem import closing_descriptor
 from gary.printable import printable
 from gary.syscalls import exchange
@@ -36,6 +38,8 @@ _NAME: Final = re.compile(r"[0-9a-f][0-9a-f.-]{0,199}")
 _MEASURE_S: Final = 3600
 _WRITABLE_BYTES_MIN: Final = 8 * MIB
 """Writes fail before btrfs reports that no space is free."""
+
+_log = logging.getLogger("gary")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,22 @@ class SnapshotRecord:
         return SnapshotRecord(self.name, self.note, size_bytes, written_bytes, written_bytes, now_s, shared_bytes)
 
 
+@dataclass(slots=True)
+class _Rounds:
+    """What the next snapshot of the live subvolume ``uuid`` continues from.
+
+    ``record``: that of the last snapshot, which counts the writes up to ``transaction``. ``changed_bytes``: the
+    services' part of those since the one before. ``rewritten_bytes``: Gary's part of those since then.
+    """
+
+    uuid: bytes
+    record: SnapshotRecord
+    transaction: int
+    changed_bytes: int = 0
+    rewritten_bytes: int = 0
+    rewrites: Rewrites | None = None
+
+
 class StoreDirectory:
     """A store at ``path``. ``live`` is its live subvolume, which need not exist."""
 
@@ -72,6 +92,7 @@ class StoreDirectory:
         self.snapshots = self.path / "snapshots"
         self.incoming = self.snapshots / INCOMING
         self._new_live = self.path / "live.new"
+        self._rounds: _Rounds | None = None
 
     def snapshot(self, name: str) -> Path:
         """Return the path of a snapshot, which need not exist."""
@@ -95,7 +116,7 @@ class StoreDirectory:
 
     @property
     def is_full(self) -> bool:
-        return not self.disk.is_read_only and free_bytes(self.disk.root) < _WRITABLE_BYTES_MIN
+        return not self.disk.is_read_only and self.disk.writable_bytes() < _WRITABLE_BYTES_MIN
 
     @property
     def integrity(self) -> Integrity:
@@ -146,8 +167,6 @@ class StoreDirectory:
         """Grow the file system if it is getting full, and list the store."""
         error = size_error = ""
         has_live_data, stored = self.has_live_data, self.stored()
-        with self.disk.lock:
-            (self.disk.live.add if has_live_data else self.disk.live.discard)(self.path)
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
@@ -159,13 +178,14 @@ class StoreDirectory:
                 f"{lacking // 10**6 + 1} MB more; free up space, or lower the size"
             )
         aside = tuple(sorted(path.stem for path in self.disk.directory.glob(f"*{DAMAGED}")))
-        errors, remedy = self.disk.read_errors(), self.disk.unordered_remedy()
         return StoreContents(
-            str(self.path), has_live_data, stored, error, is_short, size_error, errors, self.integrity, aside, remedy
+            *(str(self.path), has_live_data, stored, error, is_short, size_error, self.disk.read_errors()),
+            *(self.integrity, aside, self.disk.unordered_remedy(), self.disk.activity()),
         )
 
     def begin_live(self, source: Path | None = None) -> Path:
         """Return a new subvolume for ``commit_live``: a writable copy of ``source``, or one with an empty ``DATA``."""
+        self.disk.note_role(is_receiving=False)
         btrfs.delete(self._new_live)
         if source is None:
             btrfs.create(self._new_live)
@@ -185,6 +205,7 @@ class StoreDirectory:
         else:
             self._new_live.rename(self.live)
         btrfs.commit(self.path)
+        self.disk.note_role(is_receiving=False)  # Another store may have begun to receive meanwhile.
 
     def start_from(self, name: str) -> None:
         self.begin_live(self.existing(name))
@@ -202,13 +223,27 @@ class StoreDirectory:
         path, live = self.snapshot(name), self._check_not_nested()
         self.disk.make_room(0)
         btrfs.delete(path)
-        last, transaction = self._last_record(live)
+        if (rounds := self._rounds) is None or rounds.uuid != live.uuid:
+            rounds = self._rounds = _Rounds(live.uuid, *self._last_record(live))
         btrfs.snapshot(self.live, path, is_read_only=False)
         self._check_not_nested()
-        record = replace(last, name=name, note=note)
-        if last.measured_at:
-            record = replace(record, written_bytes=last.written_bytes + btrfs.written_bytes(path, transaction)[0])
+        record = replace(rounds.record, name=name, note=note)
+        if record.measured_at:
+            written_bytes = record.written_bytes + btrfs.written_bytes(path, rounds.transaction)[0]
+            record = replace(record, written_bytes=written_bytes)
         return record.measured(*btrfs.written_bytes(path, 0)) if record.is_size_outdated else record
+
+    def rewrite_aged_data(self) -> None:
+        """Rewrite at most as much as the services changed in the last round. See ``gary.data.ageing``."""
+        if (rounds := self._rounds) is None or not rounds.changed_bytes or not self.disk.grow():
+            return
+        try:
+            rounds.rewrites = rounds.rewrites or Rewrites(self.live)
+            rounds.rewritten_bytes += rounds.rewrites.step(rounds.changed_bytes)
+        except (FileNotFoundError, DataError):  # A service has deleted or replaced the file.
+            return
+        except OSError as error:
+            _log.warning("cannot defragment %s: %s", self.live, error.strerror)
 
     def _last_record(self, live: btrfs.Subvolume) -> tuple[SnapshotRecord, int]:
         """Return the record that the next snapshot continues, and the transaction up to which it counts the writes.
@@ -230,6 +265,11 @@ class StoreDirectory:
         _write(path, record)
         with self._deriving(record.name, LIVE):
             btrfs.seal(path)
+        last = self._rounds
+        assert last is not None
+        changed_bytes = max(0, record.written_bytes - last.record.written_bytes - last.rewritten_bytes)
+        rewrites = last.rewrites if record.written_bytes_then == last.record.written_bytes_then else None
+        self._rounds = _Rounds(last.uuid, record, self.transaction_of(record.name), changed_bytes, 0, rewrites)
 
     def transaction_of(self, name: str) -> int:
         """Return the transaction that has made snapshot ``name`` from the present live data, or 0 if none has."""
@@ -237,19 +277,23 @@ class StoreDirectory:
         return snapshot.transaction if live and snapshot and snapshot.parent_uuid == live.uuid else 0
 
     def delete(self, names: tuple[str, ...]) -> None:
+        """Delete snapshots with the next commit. A crash before that brings them back intact."""
         for name in names:
             with suppress(PermissionError):  # It is being sent.
                 btrfs.delete(self.snapshot(name))
         self._delete_abandoned_copies()
-        btrfs.commit(self.path)
-        self._note(self.integrity.without([name for name in names if not self.has(name)]))
+        if damaged := [name for name in self.integrity.damaged.intersection(names) if not self.has(name)]:
+            btrfs.commit(self.path)
+            self._note(self.integrity.without(damaged))
         if not self.disk.grow():
             self.disk.wait_for_freed_space()
 
     def begin_receiving(self) -> int:
-        """Create an empty ``incoming``. Return the space that the receiver must leave free."""
-        btrfs.delete(self.incoming)
-        btrfs.create(self.incoming)
+        """Make ``incoming`` an empty subvolume. Return the space that the receiver must leave free."""
+        self.disk.note_role(is_receiving=True)
+        if btrfs.subvolume(self.incoming) is None or any(self.incoming.iterdir()):
+            btrfs.delete(self.incoming)
+            btrfs.create(self.incoming)
         return self.disk.reserve_bytes
 
     def commit_received(self, name: str, parent: str) -> None:
@@ -270,9 +314,12 @@ class StoreDirectory:
         btrfs.delete(self.snapshot(name))
         with self._deriving(name, parent):
             btrfs.snapshot(path, self.snapshot(name), is_read_only=True)  # A read-only subvolume cannot be moved.
+        btrfs.delete(path)
 
     def end_receiving(self) -> None:
-        btrfs.delete(self.incoming)
+        """Delete what a failed pull has left. An empty ``incoming`` stays, which saves older kernels a commit."""
+        if btrfs.subvolume(self.incoming) is not None and any(self.incoming.iterdir()):
+            btrfs.delete(self.incoming)
 
     def remove(self) -> None:
         if self.has_live_data or any(map(self.has, self._names())):
@@ -341,10 +388,20 @@ def copy_for_sending(snapshot: Path) -> Iterator[Path]:
             btrfs.delete(directory)
 
 
+def reading(snapshot: Path) -> AbstractContextManager[None]:
+    """Wait until ``snapshot`` is not being sent, and make all senders use ``copy_for_sending`` during the block."""
+    return _locked(snapshot, fcntl.LOCK_SH)
+
+
+def reading_alone(snapshot: Path) -> AbstractContextManager[None]:
+    """Keep other readers out, so that ``snapshot`` itself can be sent. Raises ``BlockingIOError`` if there is one."""
+    return _locked(snapshot)
+
+
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def _locked(directory: Path, how: int = fcntl.LOCK_EX | fcntl.LOCK_NB) -> Iterator[None]:
     with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, how)
         yield
 
 

@@ -15,26 +15,24 @@ import shutil
 import struct
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from gary.data import btrfs, paths, scrubbing
 from gary.data.errors import DataError
+from gary.data.image_file import ImageFile
+from gary.data.image_sizes import ImageUsage, Sizes, wanted_sizes
 from gary.data.integrity_records import IntegrityRecords
 from gary.data.sandbox import find_program, run_program
-from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES, ScrubCursor, StoredSnapshot
+from gary.data.snapshots import HEADROOM_BYTES, IMAGE_BYTES_MIN, MIB, DiskActivity, ScrubCursor, StoredSnapshot
 from gary.filesystem import exists
 from gary.shell_commands import shell_command
 
-MIB: Final = 2**20
 IMAGE: Final = "image.btrfs"
 DAMAGED: Final = ".damaged"
 """The suffix of an image that was set aside."""
-_IMAGE_BYTES_MIN: Final = 256 * MIB
-_GROWTH_BYTES_MIN: Final = 32 * MIB
-_FULL: Final = 0.7
-_HOST_SHARE: Final = 8
-"""Headroom beyond ``HEADROOM_BYTES`` is limited to one in this many bytes of the host's free space."""
 _FREEING_S_MAX: Final = 10.0
 _MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-n", str(mmap.PAGESIZE))
 _MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
@@ -43,7 +41,9 @@ _ORDER_OPTIONS: Final = f"{_FLUSH_ON_COMMIT},max_inline=0"
 """Most kernels can deadlock if a commit flushes while a program clones a file that is stored inline."""
 _ORDER_SINCE: Final = (5, 15)
 """With ``flushoncommit``, older kernels log a stack trace at each commit."""
-_LOOP_SET_CAPACITY, _LOOP_SET_DIRECT_IO = 0x4C07, 0x4C08
+_BALANCE_SINCE: Final = (5, 17)
+"""In older kernels, moving a chunk and sending a snapshot make each other fail."""
+_LOOP_SET_DIRECT_IO: Final = 0x4C08
 _FS_IOC_SETFLAGS, _FS_NOCOW_FL = 0x40086602, 0x800000
 
 _log = logging.getLogger("gary")
@@ -53,7 +53,7 @@ class StoreDisk:
     """An application's ``directory`` on the host's own btrfs. ``host_free_bytes`` must stay free on the host's disk.
 
     Hold ``lock`` to change it. ``listings``: each store's snapshots when it was last listed. They never change, and a
-    home lists them every few seconds. ``sizes``: the space that each of the ``live`` stores reserves.
+    home lists them every few seconds. ``sizes``: the space that each store reserves while it has live data.
     """
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
@@ -62,7 +62,6 @@ class StoreDisk:
         self.lock = threading.RLock()
         self.listings: dict[Path, dict[str, StoredSnapshot]] = {}
         self.sizes: dict[Path, int] = {}
-        self.live: set[Path] = set()
         self.integrity = IntegrityRecords(directory)
         self._promised_bytes = self._used_bytes_then = 0
         self._host_free_bytes = host_free_bytes
@@ -93,6 +92,16 @@ class StoreDisk:
     def grow(self, more_bytes: int = 0) -> bool:
         """Prepare for ``more_bytes`` of new data. Return whether there is ample space for them."""
         return self._available_bytes() - more_bytes >= self.reserve_bytes + HEADROOM_BYTES
+
+    def writable_bytes(self) -> int:
+        """Return the space that is left for the services."""
+        return free_bytes(self.root)
+
+    def activity(self) -> DiskActivity | None:
+        return None
+
+    def note_role(self, *, is_receiving: bool) -> None:
+        """Prepare for receiving a snapshot, or for live data. Gary changes no options of the host's own btrfs."""
 
     def lacking_bytes(self) -> int:
         """Return by how much the file system is too small for the ``sizes``. The host's own btrfs reserves nothing."""
@@ -127,20 +136,24 @@ class StoreDisk:
         if (available := self._available_bytes() - self.reserve_bytes) < more_bytes:
             raise DataError(
                 f"the disk that holds {self.directory} is full: {(more_bytes - available) // 10**6 + 1} MB more are "
-                "needed; free up space, or lower the setting disk_free_mb"
+                f"needed; {self._remedy_for_space()}"
             )
 
-    def promise(self, size_bytes: int) -> None:
-        """Make room for data that is about to arrive, and count it as used until ``release``."""
-        self.make_room(size_bytes)
+    def _remedy_for_space(self) -> str:
+        return "free up space, or lower the setting disk_free_mb"
+
+    @contextmanager
+    def expecting(self, size_bytes: int) -> Iterator[None]:
+        """Count data that is about to arrive as used during the block. Call ``make_room`` first."""
         with self.lock:
             if not self._promised_bytes:
                 self._used_bytes_then = used_bytes(self.root)
             self._promised_bytes += size_bytes
-
-    def release(self, size_bytes: int) -> None:
-        with self.lock:
-            self._promised_bytes -= size_bytes
+        try:
+            yield
+        finally:
+            with self.lock:
+                self._promised_bytes -= size_bytes
 
     def _available_bytes(self) -> int:
         """Return the free space, less the promised data that has not arrived yet."""
@@ -158,12 +171,14 @@ class StoreDisk:
 
 
 class ImageDisk(StoreDisk):
-    """A preallocated image file in ``directory``, which is mounted at ``root`` and grows but never shrinks."""
+    """An image file in ``directory``, which is mounted at ``root``. ``gary.data.image_sizes`` explains its size."""
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
         super().__init__(directory, host_free_bytes)
         self._image = directory / IMAGE
+        self._file = ImageFile(self._image, self.root, host_free_bytes)
         self._is_configured = False
+        self._is_compressing: bool | None = None
 
     def exists(self) -> bool:
         return exists(self._image) or self.root.is_mount()
@@ -177,7 +192,9 @@ class ImageDisk(StoreDisk):
             # mount reuses a loop device that still has the image, and lets the kernel detach it after the last use.
             _run(f"mount {self._image}", "mount", "-t", "btrfs", "-o", _MOUNT_OPTIONS, self._image, self.root)
         if not self._is_configured:
+            self._is_compressing = None
             self._configure_device()
+            self._file.find_reservation()
             self._order_writes()
             self._is_configured = True
 
@@ -194,16 +211,35 @@ class ImageDisk(StoreDisk):
 
     @property
     def reserve_bytes(self) -> int:
-        return max(64 * MIB, min(btrfs.device(self.root).size_bytes // 10, 4096 * MIB)) + self._unbacked_bytes()
+        return max(64 * MIB, min(self._file.reserved_bytes // 20, 2048 * MIB)) + self._file.unbacked_bytes()
+
+    def writable_bytes(self) -> int:
+        return free_bytes(self.root) - self._file.unbacked_bytes()
 
     def lacking_bytes(self) -> int:
-        with self.lock:
-            sizes = {path: self.sizes.get(path, 0) for path in self.live}
+        return max(0, self._asked_bytes() - self._file.reserved_bytes)
+
+    def _asked_bytes(self) -> int:
+        sizes = {path: self.sizes.get(path, 0) for path in self._live_stores()}
         if not any(sizes.values()):
             return 0
         for path, listing in list(self.listings.items()):
             sizes[path] = max([sizes.get(path, 0), *(snapshot.size_bytes for snapshot in listing.values())])
-        return max(0, sum(sizes.values()) + HEADROOM_BYTES - btrfs.device(self.root).size_bytes)
+        return sum(sizes.values()) + HEADROOM_BYTES
+
+    def _live_stores(self) -> list[Path]:
+        return [path for path in self.root.iterdir() if exists(path / "live")]
+
+    def activity(self) -> DiskActivity:
+        fields = Path("/sys/block", btrfs.device(self.root).path.name, "stat").read_bytes().split()
+        return DiskActivity(int(fields[6]) * 512, int(fields[9]) / 1000, int(fields[15]))
+
+    def note_role(self, *, is_receiving: bool) -> None:
+        """Compress an image that has only copies. Live data stays plain, because databases overwrite single pages."""
+        with self.lock:
+            if (wanted := is_receiving and not self._live_stores()) != self._is_compressing:
+                self._is_compressing = wanted
+                self._remount(f"compress={'zstd:1' if wanted else 'no'}")
 
     def read_errors(self) -> int:
         return btrfs.read_errors(self.root)
@@ -220,64 +256,50 @@ class ImageDisk(StoreDisk):
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
-            device = btrfs.device(self.root)
-            needed = device.size_bytes - self._available_bytes() + more_bytes
-            wanted, room_bytes = device.size_bytes, self._host_room_bytes()
-            headroom = max(HEADROOM_BYTES, min(LIVE_HEADROOM_BYTES, room_bytes // _HOST_SHARE) if self.live else 0)
-            if needed > min(_FULL * device.size_bytes, device.size_bytes - headroom * 5 // 6):
-                wanted = max(int(needed / FULL_AFTER_GROWTH), needed + headroom)
-            if 0 < (lacking := self.lacking_bytes()) <= room_bytes:  # A size that cannot fit must not fill the host.
-                wanted = max(wanted, device.size_bytes + lacking + _GROWTH_BYTES_MIN + MIB)
-            # Metadata cannot use the free space that btrfs has assigned to data, in steps of this size.
-            step = min(device.size_bytes // 10, 1024 * MIB)
-            if device.unallocated_bytes < step:
-                wanted = max(wanted, device.size_bytes + 2 * step)
-            if wanted > device.size_bytes:
-                self._extend(device, wanted)
-            size_bytes = btrfs.device(self.root).size_bytes
-            return needed <= min(_FULL * (size_bytes - self._unbacked_bytes()), size_bytes - self.reserve_bytes)
+            self._file.change_to(wanted_sizes(self._usage(more_bytes), may_give_back=False))
+            return self._available_bytes() - more_bytes >= self.reserve_bytes + 32 * MIB
 
-    def _extend(self, device: btrfs.Device, wanted_bytes: int) -> None:
-        """Grow to ``wanted_bytes``, or as far as the host's disk allows."""
-        with self._image.open("r+b") as image:
-            current = os.fstat(image.fileno()).st_size
-            size_bytes = max(current, min(wanted_bytes, current + self._host_room_bytes()) // MIB * MIB)
-            if size_bytes < device.size_bytes + _GROWTH_BYTES_MIN:
-                return
-            if size_bytes > current:
-                os.posix_fallocate(image.fileno(), current, size_bytes - current)
-            os.fsync(image.fileno())
-        with device.path.open("rb") as loop:
-            fcntl.ioctl(loop, _LOOP_SET_CAPACITY)
-        btrfs.fill_device(self.root)
+    def give_back(self) -> list[str]:
+        """Free the host's space that the image no longer needs. Return a command that lets it free more, if any."""
+        with self.lock:
+            if not self._is_configured or not self.root.is_mount() or self.is_read_only or self._promised_bytes:
+                return []
+            self._file.change_to(wanted_sizes(usage := self._usage(0), may_give_back=True))
+            if not usage.is_scattered or _version(os.uname().release) < _BALANCE_SINCE:
+                return []
+            last = f"devid=1,drange={btrfs.last_chunk(self.root).start}.."
+            return [find_program("btrfs"), "-q", "balance", "start", f"-d{last}", f"-m{last}", str(self.root)]
 
-    def _host_room_bytes(self) -> int:
-        """Return by how much the image may grow."""
-        return free_bytes(self.directory) - self._host_free_bytes - MIB - self._sparse_bytes()
+    def _usage(self, more_bytes: int) -> ImageUsage:
+        device = btrfs.device(self.root)
+        return ImageUsage(
+            Sizes(self._file.reserved_bytes, device.size_bytes),
+            self._file.limits(),
+            needed_bytes=device.size_bytes - self._available_bytes() + more_bytes,
+            chunk_bytes=device.size_bytes - device.unallocated_bytes,
+            chunks_end=btrfs.last_chunk(self.root).stop,
+            is_live=bool(self._live_stores()),
+            asked_bytes=self._asked_bytes(),
+        )
 
-    def _sparse_bytes(self) -> int:
-        """Return the image's free space that may not be allocated on the host. ZFS allocates only what is written."""
-        status = paths.status(self._image)
-        return 0 if status is None else min(free_bytes(self.root), max(0, status.st_size - status.st_blocks * 512))
-
-    def _unbacked_bytes(self) -> int:
-        """Return the image's free space for which the host has no room."""
-        return min(self._sparse_bytes(), max(0, -self._host_room_bytes()))
+    def _remedy_for_space(self) -> str:
+        limits = self._file.limits()
+        if limits.reserved_bytes == limits.size_bytes or self._live_stores():
+            return super()._remedy_for_space()
+        return "free up space, because Gary leaves the last tenth of a disk to other programs"
 
     def _create(self) -> None:
         unfinished = self._image.with_suffix(".new")
         unfinished.unlink(missing_ok=True)
-        size_bytes = min(max(HEADROOM_BYTES, _IMAGE_BYTES_MIN), self._host_room_bytes()) // MIB * MIB
-        if size_bytes < _IMAGE_BYTES_MIN:
+        if self._file.limits().reserved_bytes < IMAGE_BYTES_MIN:
             raise DataError(
-                f"cannot create {self._image}: it needs {_IMAGE_BYTES_MIN // 10**6} MB; free up space, or lower the "
-                "setting disk_free_mb"
+                f"cannot create {self._image}: it needs {IMAGE_BYTES_MIN // 10**6} MB; {self._remedy_for_space()}"
             )
         try:
             with os.fdopen(os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "r+b") as image:
                 if btrfs.is_btrfs(self.directory):  # Otherwise each write would need new space on the host's disk.
                     fcntl.ioctl(image, _FS_IOC_SETFLAGS, struct.pack("l", _FS_NOCOW_FL))
-                os.posix_fallocate(image.fileno(), 0, size_bytes)
+                os.posix_fallocate(image.fileno(), 0, IMAGE_BYTES_MIN)
                 sector = str(sector_bytes(os.uname().release, mmap.PAGESIZE))
                 _run(f"format {self._image}", "mkfs.btrfs", *_MKFS_OPTIONS, "-s", sector, unfinished)
                 os.fsync(image.fileno())
@@ -291,14 +313,17 @@ class ImageDisk(StoreDisk):
     def _order_writes(self) -> None:
         """Add the options also to an image that was already mounted. Its services keep running, even if that fails."""
         if _can_order() and self.unordered_remedy() and not self.is_read_only:
-            try:
-                _run(f"remount {self.root}", "mount", "-o", f"remount,{_ORDER_OPTIONS}", self.root)
-            except DataError as error:
-                _log.warning("%s", error)
+            self._remount(_ORDER_OPTIONS)
+
+    def _remount(self, options: str) -> None:
+        try:
+            _run(f"remount {self.root}", "mount", "-o", f"remount,{options}", self.root)
+        except DataError as error:
+            _log.warning("%s", error)
 
     def _configure_device(self) -> None:
         device = btrfs.device(self.root).path
-        # fstrim would make the image sparse, and btrfs turns read-only when a write finds the host's disk full.
+        # fstrim would undo the reservation, and btrfs turns read-only when a write finds the host's disk full.
         Path("/sys/block", device.name, "queue/discard_max_bytes").write_text("0")
         with device.open("rb") as loop:
             try:

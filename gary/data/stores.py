@@ -27,6 +27,7 @@ class Stores:
         self._may_use_host_btrfs = config.replication_dir is not None
         self._host_free_bytes = config.disk_free_mb * 10**6
         self._disks: dict[str, StoreDisk] = {}
+        self._directories: dict[Store, StoreDirectory] = {}
         self._opened: set[Store] = set()
 
     def open(self, store: Store) -> StoreDirectory:
@@ -70,6 +71,7 @@ class Stores:
                 if not disk.exists() or not any(disk.root.iterdir()):
                     disk.remove()
             self._opened.discard(store)
+            self._directories.pop(store, None)
             disk.listings.pop(directory.path, None)
             disk.integrity.remove(store.group)
             self._record(store).unlink(missing_ok=True)
@@ -82,7 +84,9 @@ class Stores:
         with disk.lock:
             if isinstance(disk, ImageDisk):
                 disk.unmount()
-                self._opened -= {each for each in tuple(self._opened) if each.deployment == store.deployment}
+                for each in [each for each in tuple(self._directories) if each.deployment == store.deployment]:
+                    self._opened.discard(each)
+                    del self._directories[each]  # The file system may have lost its last transactions.
 
     def replace_damaged_image(self, store: Store) -> None:
         """Begin with a new image if this one has damaged metadata, which no new snapshot would repair."""
@@ -114,6 +118,8 @@ class Stores:
 
     def find(self, store: Store) -> StoreDirectory:
         """Return where a store is or would be, without creating or mounting it."""
+        if store in self._directories:
+            return self._directories[store]
         if not _ID.fullmatch(store.deployment) or not _ID.fullmatch(store.group):
             raise DataError(f"invalid store {store.deployment!r}/{store.group!r}")
         if store.deployment not in self._disks:
@@ -121,14 +127,17 @@ class Stores:
             is_direct = self._may_use_host_btrfs and btrfs.is_btrfs(self._root) and not exists(path / IMAGE)
             kind = StoreDisk if is_direct else ImageDisk
             self._disks.setdefault(store.deployment, kind(path, self._host_free_bytes))
-        return StoreDirectory(self._disks[store.deployment], store.group)
+        return self._directories.setdefault(store, StoreDirectory(self._disks[store.deployment], store.group))
+
+    def images(self) -> list[ImageDisk]:
+        return [disk for disk in tuple(self._disks.values()) if isinstance(disk, ImageDisk)]
 
     def _listed(self, store: Store) -> ListedStore:
         if (damaged := paths.status(path := self._record(store).with_suffix(DAMAGED))) is not None:
             return ListedStore(store, str(path), damaged.st_size, False, False, (), is_set_aside=True)
         directory = self.find(store)
         image = paths.status(directory.disk.directory / IMAGE)
-        image_bytes = 0 if image is None else image.st_size
+        image_bytes = 0 if image is None else min(image.st_size, image.st_blocks * 512)
         is_mounted = exists(directory.path)
         return ListedStore(
             store, str(directory.path), image_bytes, is_mounted, directory.has_live_data, directory.stored()

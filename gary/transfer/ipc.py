@@ -47,12 +47,19 @@ class DataOffer(NamedTuple):
     is_final: bool
 
 
+SMALL_BYTES_MAX = 2**24
+
+
 class SnapshotOffer(NamedTuple):
-    """The snapshot that a ticket is for. With a ``parent``, only the differences from that snapshot are sent."""
+    """The snapshot that a ticket is for. With a ``parent``, only the differences from that snapshot are sent.
+
+    ``is_small``: those are expected to have at most ``SMALL_BYTES_MAX``.
+    """
 
     key: str
     path: Path
     parent: Path | None
+    is_small: bool = False
 
 
 class ContainerOffer(NamedTuple):

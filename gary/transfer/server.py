@@ -24,6 +24,7 @@ from gary.transfer.ipc import Admit, ContainerOffer, DataOffer, SnapshotOffer
 from gary.transfer.pacer import Pacer
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection, Message
 from gary.transfer.sessions import Session
+from gary.transfer.snapshot_programs import Streams
 
 TICKET_S = 60.0
 UPLOAD_TICKET_S = 300.0
@@ -59,6 +60,7 @@ class Server:
         self._downloads = downloads
         self._copies = copies
         self._pacer = Pacer()
+        self._streams = Streams()
         self._host = host
         self._ports = ports
         self._lock = threading.Lock()
@@ -131,6 +133,7 @@ class Server:
         """Expire unused tickets and drop clients that did not authenticate in time. Close the port if no ticket is
         left.
         """
+        self._streams.expire(now)
         with self._lock:
             for grant in self._sessions.values():
                 grant.used_at = now
@@ -213,7 +216,9 @@ class Server:
 
     def _transfer(self, connection: Connection, grant: _Grant, request: Message) -> None:
         if isinstance(grant.request.data, SnapshotOffer):
-            snapshot_streams.send(connection, grant.request.data, request, self._downloads.partials.count)
+            snapshot_streams.send(
+                connection, self._streams, grant.request.data, request, self._downloads.partials.count
+            )
             return
         if isinstance(grant.request.data, DataOffer):
             self._copies.serve(connection, grant.request.data)

@@ -10,10 +10,7 @@ again and leaves that part out. A server before Gary 0.16 sends everything, and 
 from __future__ import annotations
 
 import errno
-import fcntl
-import io
 import os
-import select
 import subprocess
 import threading
 import time
@@ -23,24 +20,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from gary.data import paths, send_stream
-from gary.data.read_ahead import read_changes_ahead
-from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, error_text, find_program, kill
-from gary.data.store_directory import copy_for_sending
+from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, kill
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import ConnectionLost, DiskFull, Interrupted, TransferFailed
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
-from gary.transfer.protocol import CHUNK_BYTES, Connection, Message, dial, number
+from gary.transfer.protocol import Connection, Message, dial, number
+from gary.transfer.snapshot_programs import HEARTBEAT_S, Program, Streams
 
 SILENCE_S_MAX = 5.0
-_HEARTBEAT_S: Final = 1.0
 _SEND_TIMEOUT_S: Final = 120.0
 _SPACE_CHECK_S: Final = 0.02
-_OUTPUT_BYTES_MAX: Final = 2000
 _DISK_FULL: Final = "cannot receive the snapshot: the disk is full"
-_CHROOT_NOTICE: Final = b"Chroot to /snapshots/incoming"
 _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /snapshots "/snapshots/$0"'
 """The stream can write only inside its chroot, and can read only the store's snapshots."""
 
@@ -57,73 +50,21 @@ class _Prefix(NamedTuple):
         return _Prefix(self.size_bytes + len(chunk), zlib.crc32(chunk, self.crc32))
 
 
-class _Program:
-    """A program that runs in its own session, and the start of its error output."""
-
-    def __init__(self, command: list[str], **options: Any) -> None:
-        self.process = subprocess.Popen(command, stderr=subprocess.PIPE, bufsize=0, **options)
-        self._output = b""
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-        for pipe in filter(None, (self.process.stdin, self.process.stdout)):
-            with suppress(PermissionError):  # The host allows only smaller pipes, which cost more CPU time.
-                fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
-
-    def failure(self) -> str:
-        """Wait until the program and its children have ended. Return why it failed, or an empty string."""
-        self._reader.join()
-        status = self.process.wait()
-        output = self._output.removeprefix(_CHROOT_NOTICE)
-        return (error_text(output) or f"exit status {status}") if status else ""
-
-    def close(self) -> None:
-        kill(self.process)
-        with self.process:
-            self._reader.join()
-
-    def _read(self) -> None:
-        assert self.process.stderr is not None
-        while chunk := self.process.stderr.read(2**16):
-            self._output = (self._output + chunk)[:_OUTPUT_BYTES_MAX]
-
-
-def send(connection: Connection, offer: SnapshotOffer, request: Message, count: Count) -> None:
+def send(connection: Connection, streams: Streams, offer: SnapshotOffer, request: Message, count: Count) -> None:
     """Send the snapshot to a client whose first message was ``request``."""
     connection.socket.settimeout(_SEND_TIMEOUT_S)
-    parent = () if offer.parent is None else ("-p", str(offer.parent))
     received = _Prefix(*(number(request, name) for name in _Prefix._fields if name in request))
     if received.size_bytes:
         connection.send_message(wait=True, resumes=True)
-    with ExitStack() as stack:
-
-        def start(name: str, *arguments: str, stdin: IO[bytes] | int | None) -> _Program:
-            command = [find_program(name), *arguments]
-            program = _Program(command, stdin=stdin, stdout=subprocess.PIPE, env={}, start_new_session=True)
-            return stack.enter_context(closing(program))
-
-        path = stack.enter_context(copy_for_sending(offer.path))
-        if offer.parent is not None:
-            connection.send_message(wait=True)
-            read_changes_ahead(path, offer.parent)
-        # A whole snapshot leaves out its holes in every version.
-        has_holes = bool(parent) and request.get("send_stream_2") is True and send_stream.can_send_version_2()
-        version = ("--proto", "2") if has_holes else ()
-        thread = stack.enter_context(ThreadPoolExecutor(1))  # It is joined after the programs are killed.
-        sender = start("btrfs", "-q", "send", *version, *parent, str(path), stdin=subprocess.DEVNULL)
-        source = subprocess.PIPE if has_holes else sender.process.stdout
-        compressor = start("zstd", "-cq1", "--single-thread", stdin=source)
-        filtering = thread.submit(_keep_holes, sender.process, compressor.process) if has_holes else None
-        assert compressor.process.stdout is not None
-        for chunk in _after(received, _chunks(compressor.process.stdout)):
+    # A whole snapshot leaves out its holes in every version.
+    has_holes = offer.parent is not None and request.get("send_stream_2") is True and send_stream.can_send_version_2()
+    with closing(streams.of(offer, has_holes=has_holes)) as stream:
+        for chunk in _after(received, stream):
             if chunk:
                 connection.send(chunk)
                 count("snapshot_sent_bytes", len(chunk))
             else:
                 connection.send_message(wait=True)
-        if filtering is not None and not compressor.failure():
-            filtering.result()
-        if failure := compressor.failure() or sender.failure():
-            raise TransferFailed(f"cannot send snapshot {offer.path.name}: {failure}")
     connection.send_message(end=True)
 
 
@@ -172,7 +113,7 @@ class _Receiver:
             sandbox = Sandbox(("btrfs", "zstd"), (snapshots,), capabilities=TO_RECEIVE_SNAPSHOTS)
             command = sandbox.command("sh", "-c", _RECEIVE, request.directory.name)
             parent = stack.enter_context(ThreadPoolExecutor(1))  # A sandbox dies with the thread that started it.
-            start = partial(_Program, command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, **sandbox.options)
+            start = partial(Program, command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, **sandbox.options)
             self._program = stack.enter_context(closing(parent.submit(start).result()))
             stack.enter_context(_limiting_space(request, self._program))
             self.close = stack.pop_all().close
@@ -215,7 +156,7 @@ def _after(prefix: _Prefix, chunks: Iterator[memoryview]) -> Iterator[memoryview
     while seen.size_bytes < prefix.size_bytes and (chunk := next(chunks, None)) is not None:
         lacking = prefix.size_bytes - seen.size_bytes
         seen, rest = seen.extended(chunk[:lacking]), chunk[lacking:]
-        if time.monotonic() >= yielded_at + _HEARTBEAT_S:
+        if not chunk or time.monotonic() >= yielded_at + HEARTBEAT_S:
             yielded_at = time.monotonic()
             yield memoryview(b"")
     if seen != prefix:
@@ -225,28 +166,8 @@ def _after(prefix: _Prefix, chunks: Iterator[memoryview]) -> Iterator[memoryview
     yield from chunks
 
 
-def _keep_holes(sender: subprocess.Popen[bytes], compressor: subprocess.Popen[bytes]) -> None:
-    assert isinstance(sender.stdout, io.FileIO)
-    assert isinstance(compressor.stdin, io.FileIO)
-    with io.BufferedReader(sender.stdout, 2**16) as source, io.BufferedWriter(compressor.stdin, 2**16) as target:
-        target.writelines(send_stream.with_holes(source))
-
-
-def _chunks(pipe: IO[bytes]) -> Iterator[memoryview]:
-    """Yield a program's output, and no bytes after each second without any."""
-    poll = select.poll()
-    poll.register(pipe, select.POLLIN)
-    while True:
-        if not poll.poll(_HEARTBEAT_S * 1000):
-            yield memoryview(b"")
-        elif chunk := pipe.read(CHUNK_BYTES):
-            yield memoryview(chunk)
-        else:
-            return
-
-
 @contextmanager
-def _limiting_space(request: ReceiveSnapshot, receiver: _Program) -> Iterator[None]:
+def _limiting_space(request: ReceiveSnapshot, receiver: Program) -> Iterator[None]:
     """Kill the receiver when it takes too much space. A few compressed bytes can expand to any size."""
     is_over, failures = threading.Event(), list[TransferFailed]()
     used_bytes_max = used_bytes(request.directory) + request.size_bytes_max

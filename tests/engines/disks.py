@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import shutil
 import threading
 import time
 from collections.abc import Iterator
@@ -64,6 +65,13 @@ class Disk:
     def sync(self) -> None:
         """Write out everything that is still in memory. Docker does not sync the images that it unpacks."""
         run(["sync", "--file-system", str(self._mounted())])
+
+    def used_bytes(self) -> int:
+        return shutil.disk_usage(self._mounted()).used
+
+    def written_bytes(self) -> int:
+        (device,) = self._devices()
+        return int(Path("/sys/block", device.name, "stat").read_text().split()[6]) * 512
 
     def fail(self) -> None:
         """Make all reads and writes that reach the disk fail with EIO, until the next boot."""

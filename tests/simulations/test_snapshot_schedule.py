@@ -76,7 +76,7 @@ def test_a_group_stays_within_its_part_of_the_budget(rounds, busy_groups):
 
 def test_by_default_the_copies_of_a_busy_service_lack_at_most_five_seconds():
     world = World()
-    for _ in range(10):
+    for _ in range(30):
         world.cluster.run(0.7)
         assert all(copy["age_s"] <= 5 for copy in world.status()["copies"])
     assert world.status()["max_data_loss_s"] == 180
@@ -88,12 +88,12 @@ def test_an_explicit_interval_is_kept(replicate):
 
 
 def test_a_lasting_load_gets_a_smaller_share_than_single_long_rounds():
-    assert list(intervals([(6.0, 0), (1.0, 0)] * 10))[-2:] == [18.0, 3.0]
+    assert list(intervals([(6.0, 0), (1.0, 0)] * 10))[-2:] == [17.0, 4.0]
     assert list(intervals([(6.0, 0)] * 10))[-2:] == [36.0, 36.0]
 
 
 def test_a_lasting_load_leaves_no_debt():
-    assert list(intervals([(20.0, 10**9)] * 10 + [(0.5, 0)], every_s=60.0))[-2:] == [60.0, 3.0]
+    assert list(intervals([(20.0, 10**9)] * 10 + [(0.5, 0)], every_s=60.0))[-2:] == [60.0, INTERVAL_S_MIN]
 
 
 def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
@@ -101,7 +101,7 @@ def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
     with monkeypatch.context() as burst:
         burst.setattr(snapshot_stores, "CHANGED_BYTES", 300 * 10**6)
         assert world.taken_in(INTERVAL_S_MIN) == 1
-    assert world.taken_in(15.0) >= 4
+    assert world.taken_in(20.0) >= 4
 
 
 def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
@@ -114,7 +114,7 @@ def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeyp
     assert world.taken_in(120.0) == 2
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 0.5)
     world.cluster.run(60.0)
-    assert world.taken_in(30.0) >= 9
+    assert world.taken_in(30.0) >= 7
     monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", 10**9)
     world.cluster.run(30.0)
     assert world.taken_in(120.0) == 2

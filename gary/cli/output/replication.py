@@ -34,15 +34,22 @@ def _heading(group: Answer) -> str:
     facts += [f"home: {home}{'' if group.get('is_home_reachable') else ' (unreachable)'}"] if home else []
     voters = list(as_strings(group.get("voters")))
     facts += [f"voters: {', '.join(voters)}"] if len(voters) > 1 or (voters and group["mode"] == "failover") else []
+    facts += [f"writes: {writes}"] if (writes := _daily_writes(group)) else []
     return "  ".join([slots_of(group), *facts])
 
 
+def _daily_writes(row: Answer) -> str:
+    return (size := format_size(row.get("written_bytes_per_day"))) and f"{size}/day"
+
+
 def _copies_table(group: Answer) -> RenderableType:
-    table = TextTable("COPY ON", "STATE", "AS OF", "TRAFFIC", "VERIFIED", spare=("TRAFFIC", "VERIFIED"))
+    spare = "TRAFFIC", "DISK WRITES", "VERIFIED"
+    table = TextTable("COPY ON", "STATE", "AS OF", *spare, spare=spare)
     for copy in rows_of(group, "copies"):
         traffic = format_size(copy.get("bytes_per_minute"))
         taken, verified = age(copy.get("age_s")), age(copy.get("verified_age_s"))
-        table.add(cell(copy.get("node_name")), _copy_state(copy), taken, traffic and f"{traffic}/min", verified)
+        costs = traffic and f"{traffic}/min", _daily_writes(copy)
+        table.add(cell(copy.get("node_name")), _copy_state(copy), taken, *costs, verified)
     return table
 
 

@@ -129,12 +129,13 @@ def anonymous_volumes_of(slot: str) -> str:
 class TakeSnapshot(DataIoRequest[StoreContents]):
     """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
 
-    It fails if the snapshot would be incomplete.
+    It fails if the snapshot would be incomplete. ``is_routine``: nothing waits for it, so it may defragment first.
     """
 
     store: Store
     name: str
     note: str
+    is_routine: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +155,7 @@ class DiscardLiveData(DataIoRequest[StoreContents]):
 
 @dataclass(frozen=True, slots=True)
 class DeleteSnapshots(DataIoRequest[StoreContents]):
-    """Request to delete snapshots. One that is being sent stays, and that is no failure."""
+    """Request to delete snapshots. One that is being sent stays, and that is no failure. A crash may undo it."""
 
     store: Store
     names: tuple[str, ...]

@@ -428,7 +428,7 @@ class Home:
             for hold in holds:
                 hold.position, hold.taken_at = position, group.now
 
-        group.take_snapshot(group.record.term, taken)
+        group.take_snapshot(group.record.term, taken, is_routine=not holds and not self.is_operating)
 
     def _announce(self) -> None:
         """Tell the record and the newest snapshot to the nodes that lack them.

@@ -10,6 +10,7 @@ from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io.io_requests import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore
+from gary.core.replication.disk_load import DiskLoad
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import LIVE, Store, StoreContents
 from gossip.backoff import Backoff
@@ -53,6 +54,7 @@ class LocalStore:
         self.accepts_damage = self.may_have_imported = False
         self.size_bytes = 0
         self.watched: Watch | None = None
+        self.load = DiskLoad()
         self._node = here
         self._wake = wake
         self._report = report
@@ -177,6 +179,7 @@ class LocalStore:
     def update(self, contents: StoreContents | None) -> None:
         self.may_have_imported = False
         before, self.contents = self.contents, contents
+        self.load.note(None if contents is None else contents.activity, self._node.clock.now)
         if before is not None and contents is not None and before.snapshots == contents.snapshots:
             return
         self.snapshots = () if contents is None else readable_snapshots(contents, self._node.counters)

@@ -507,7 +507,9 @@ class Participant:
         taken = (snapshot.position.sequence + 1 for snapshot in self.store.snapshots if snapshot.position.term == term)
         return Position(term, max((self.record.minimum if self.record.term == term else 0, *taken)))
 
-    def take_snapshot(self, term: Term, done: Callable[[Position], None], kept_for: str = "") -> None:
+    def take_snapshot(
+        self, term: Term, done: Callable[[Position], None], kept_for: str = "", *, is_routine: bool = False
+    ) -> None:
         """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned."""
         position = self.next_position(term)
         earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
@@ -515,4 +517,10 @@ class Participant:
         snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
         versions = self.saved.versions if self.voter.live is not None else ()
         note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now), versions=versions))
-        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note), lambda: done(position))
+        began_at = self.now
+
+        def taken() -> None:
+            self.writes.note_written(began_at)
+            done(position)
+
+        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note, is_routine), taken)

@@ -19,7 +19,8 @@ from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
 
-INTERVAL_S_MIN = 3.0
+INTERVAL_S_MIN = 4.0
+"""Even the smallest round costs each host several commits. With its transfer, a write is copied within 5 s."""
 SHARE = 1 / 3
 """The share of the time that the rounds of all of a node's groups may take together."""
 BYTES_PER_S = 8e6

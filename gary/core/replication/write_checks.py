@@ -55,6 +55,11 @@ class WriteChecks:
             self._running_since = group.now
             group.here.questions.ask(CheckStore(group.saved.store), checked, lambda error: checked(WriteCheck(error)))
 
+    def note_written(self, at: float) -> None:
+        """Count a snapshot that began at ``at`` as a check. After a failed check, only a real one counts."""
+        if not self._result.error:
+            self._checked_at = max(self._checked_at, at)
+
     def report(self) -> None:
         """Keep the node's storage condition up to date."""
         if (error := self.error) != self._reported:

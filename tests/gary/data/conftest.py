@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.data import store_disks
+from gary.data import image_sizes
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import Host, host
 from tests.gary.data.stores import StoreHost, store_host
@@ -47,5 +47,4 @@ async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
 
 @pytest.fixture
 def small_images(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(store_disks, "HEADROOM_BYTES", 0)
-    monkeypatch.setattr(store_disks, "LIVE_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(image_sizes, "LIVE_HEADROOM_BYTES", 0)

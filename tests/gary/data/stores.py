@@ -47,6 +47,7 @@ class StoreHost:
         self.snapshots = SnapshotHost(self.config, self.content)
 
     async def restart(self, **settings: Any) -> None:
+        await self.snapshots.close()
         await self.content.close()
         self.config = replace(self.config, **settings)
         self._start()
@@ -104,6 +105,7 @@ async def store_host(state_dir: Path) -> AsyncIterator[StoreHost]:
     try:
         yield made
     finally:
+        await made.snapshots.close()
         await made.content.close()
         for mount in sorted(paths.mount_points(), reverse=True):
             if state_dir in mount.parents:

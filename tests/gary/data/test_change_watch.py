@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -71,3 +72,11 @@ async def test_data_that_has_replaced_the_live_data_counts_as_changed(home: Stor
     await home.take("2")
     await home.ask(StartFromSnapshot(STORE, "1"))
     assert await has_changed(home, "2")
+
+
+async def test_the_writes_of_another_store_in_the_image_are_no_change(home: StoreHost) -> None:
+    await home.create_live()
+    await home.take("1")
+    other = await home.snapshots.open(replace(STORE, group="f" * 16))
+    (other.begin_live() / DATA / "file").write_text("not synced")
+    assert not await has_changed(home, "1", 0.1)

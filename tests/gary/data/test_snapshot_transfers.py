@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import random
@@ -17,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.io_requests import IoFailure
-from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
+from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot, WatchStore
 from gary.data import btrfs
 from gary.data.read_ahead import read_changes_ahead
-from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending
+from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending, reading
 from gary.data.store_disks import ImageDisk
 from gary.transfer.base import Interruption
 from tests.benchmarks.measuring import wait_until
@@ -57,6 +58,69 @@ async def test_increments_work_between_holders_and_back_to_a_former_home(
     assert holder.content.counters["couriers_started"] == 1
 
 
+def leftovers(host: StoreHost) -> list[str]:
+    """List the snapshots and whatever is beside them, apart from an empty ``incoming``."""
+    directory = host.directory
+    return [
+        path.name
+        for path in (*directory.snapshots.iterdir(), *directory.incoming.glob("*"))
+        if path != directory.incoming
+    ]
+
+
+def transactions(host: StoreHost) -> int:
+    """Commit the host's image, and return how many commits it has had."""
+    btrfs.snapshot(host.directory.snapshots, probe := host.directory.path / "probe", is_read_only=True)
+    number = btrfs.subvolume(probe).transaction
+    btrfs.delete(probe)
+    return number
+
+
+async def test_a_small_round_takes_three_commits_on_the_home_and_four_on_a_holder(
+    home: StoreHost, holder: StoreHost, third: StoreHost
+) -> None:
+    data = await home.create_live()
+    await home.take("0")
+    await asyncio.gather(holder.pull(home, "0"), third.pull(home, "0"))
+    before = transactions(home), transactions(holder)
+    for last, name in itertools.pairwise("012345"):
+        shell(data, "date >> log")
+        assert await home.ask(WatchStore(STORE, last, 60.0))
+        await home.take(name)
+        await asyncio.gather(holder.pull(home, name, last), third.pull(home, name, last))
+        for host in (home, holder):
+            await host.ask(DeleteSnapshots(STORE, (last,)))
+    # The second probe takes one, and the kernel commits by itself every 30 s.
+    assert transactions(home) - before[0] <= 5 * 3 + 3
+    assert transactions(holder) - before[1] <= 5 * 4 + 3
+    assert (third.directory.snapshot("5") / DATA / "log").read_text() == (data / "log").read_text()
+
+
+async def test_a_snapshot_is_not_sent_directly_while_a_backup_reads_it(home: StoreHost, holder: StoreHost) -> None:
+    data = await home.create_live()
+    await home.take("1")
+    await holder.pull(home, "1")
+    shell(data, "head -c 64K /dev/urandom > file")
+    await home.take("2")
+    with reading(path := home.directory.snapshot("2")):
+        await holder.pull(home, "2", "1")
+    assert cached_bytes(path / DATA / "file") == 0
+    assert (holder.directory.snapshot("2") / DATA / "file").read_bytes() == (data / "file").read_bytes()
+
+
+async def test_an_increment_that_is_larger_than_expected_arrives_too(
+    home: StoreHost, holder: StoreHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gary.daemon.snapshot_host.SMALL_BYTES_MAX", 2**40)
+    data = await home.create_live()
+    await home.take("1")
+    await holder.pull(home, "1")
+    shell(data, "head -c 20M /dev/urandom > file")
+    await home.take("2")
+    await holder.pull(home, "2", "1")
+    shell(data, f"cmp file {holder.directory.snapshot('2') / DATA / 'file'}")
+
+
 def cached_bytes(path: Path) -> int:
     return int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output=RES", path]))
 
@@ -88,7 +152,7 @@ async def test_a_ticket_is_for_one_snapshot_and_a_wrong_parent_changes_nothing(
     await home.take("2")
     assert "does not grant access" in await holder.refusal(replace(await home.offer("1"), name="2"))
     assert "cannot receive" in await holder.refusal(await home.offer("2", "1"))
-    assert [path.name for path in holder.directory.snapshots.iterdir()] == ["1"]
+    assert leftovers(holder) == ["1"]
     await holder.pull(home, "2")
 
 
@@ -100,13 +164,18 @@ async def test_a_snapshot_that_is_being_sent_stays(home: StoreHost) -> None:
     assert not (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
 
 
-async def test_holders_that_pull_at_once_get_exact_copies(home: StoreHost, holder: StoreHost, third: StoreHost) -> None:
+@pytest.mark.parametrize("parent", ["", "a"])
+async def test_holders_that_pull_at_once_get_exact_copies(
+    home: StoreHost, holder: StoreHost, third: StoreHost, parent: str
+) -> None:
     data = await home.create_live()
+    await home.take("a")
+    await asyncio.gather(holder.pull(home, "a"), third.pull(home, "a"))
     for name in map(str, range(10)):
         # Like InnoDB: small direct writes, which make many extents and leave nothing in the page cache.
         shell(data, "tr -c x x < /dev/zero | dd of=file bs=16k count=1000 iflag=fullblock oflag=direct status=none")
         await home.take(name)
-        await asyncio.gather(holder.pull(home, name), third.pull(home, name))
+        await asyncio.gather(holder.pull(home, name, parent), third.pull(home, name, parent))
         for each in (holder, third):
             assert not (each.directory.snapshot(name) / DATA / "file").read_bytes().count(0)
             await each.ask(DeleteSnapshots(STORE, (name,)))
@@ -217,7 +286,7 @@ async def test_a_stream_can_only_create_the_named_snapshot(
         (tmp_path / "stream").write_bytes(contents)
         answer = await holder.snapshots.answer(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
         assert isinstance(answer, IoFailure), fault
-        assert [path.name for path in holder.directory.snapshots.iterdir()] == ["1"], fault
+        assert leftovers(holder) == ["1"], fault
     assert [path.name for path in data.iterdir()] == ["secret"]
 
     (tmp_path / "stream").write_bytes(stream(VALID, clone(b"data/secret"), device))
@@ -235,11 +304,13 @@ async def test_a_pull_makes_room_for_its_size_and_fails_cleanly_without_room(
         monkeypatch.setattr(ImageDisk, "reserve_bytes", 0)
     data = await home.create_live()
     home.directory.disk.make_room(300 * MB)
-    shell(data, "head -c 300M /dev/zero > file")
+    shell(data, "head -c 300M /dev/urandom > file")
     taken = await home.take("1")
-    assert "the disk is full" in await holder.refusal(await home.offer("1"))
-    assert await holder.names() == []
-    await holder.ask(await home.offer("1", size_bytes=taken.size_bytes))
+    with monkeypatch.context() as patch:
+        patch.setattr("gary.daemon.snapshot_host._GROW_S", 600.0)
+        assert "the disk is full" in await holder.refusal(await home.offer("1"))
+        assert await holder.names() == []
+        await holder.ask(await home.offer("1", size_bytes=taken.size_bytes))
 
 
 async def test_a_pull_waits_for_a_slow_source_but_not_for_a_silent_one(

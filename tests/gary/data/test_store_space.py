@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import shutil
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from gary.core.io.snapshot_requests import OpenStore, TakeSnapshot
+from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, StartFromSnapshot, TakeSnapshot
+from gary.daemon import image_shrinking
+from gary.data import btrfs, image_file, paths
 from gary.data.sandbox import find_program
+from gary.data.snapshots import IMAGE_BYTES_MIN
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes, sector_bytes
+from tests.benchmarks.measuring import wait_until
+from tests.engines.disks import fill
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import described, shell, small_disk
 from tests.gary.data.stores import STORE, StoreHost, store_host
@@ -21,32 +31,137 @@ GIB = 2**30
 
 
 def image_bytes(host: StoreHost) -> int:
-    return (host.directory.disk.directory / IMAGE).stat().st_size
+    """Return the space that the image takes on the host's disk."""
+    return (host.directory.disk.directory / IMAGE).stat().st_blocks * 512 // MIB * MIB
+
+
+@asynccontextmanager
+async def host_with_disk(tmp_path: Path, size_mb: int) -> AsyncIterator[tuple[StoreHost, Path]]:
+    require_btrfs()
+    with small_disk(tmp_path / "disk", size_mb, "-T largefile4 -O ^has_journal") as disk:
+        async with store_host(disk / "state") as host:
+            yield host, disk
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    await asyncio.to_thread(wait_until, condition, 60.0, "the image has shrunk")
 
 
 async def test_a_service_can_allocate_2_gib_at_once_and_more_with_a_size(tmp_path: Path) -> None:
-    require_btrfs()
-    with small_disk(tmp_path / "disk", 40_000, "-T largefile4 -O ^has_journal") as disk:
-        async with store_host(disk / "state") as host:
-            await host.open()
+    async with host_with_disk(tmp_path, 40_000) as (host, disk):
+        data = await host.create_live()
+        await host.ask(OpenStore(STORE))
+        assert image_bytes(host) == IMAGE_BYTES_MIN
+        for name in ("first", "second"):
+            shell(data, f"fallocate -l 2G {name}")
             await host.ask(OpenStore(STORE))
-            assert image_bytes(host) == GIB
-            data = await host.create_live()
-            for name in ("first", "second"):
-                await host.ask(OpenStore(STORE))
-                shell(data, f"fallocate -l 2G {name}")
-            await host.take("1")
-            assert not (await host.ask(OpenStore(STORE, 20 * GIB))).size_error
-            assert image_bytes(host) < 23 * GIB
-            shell(data, "fallocate -l 16G third")
-            assert "replicate.size" in (await host.ask(OpenStore(STORE, 500 * GIB))).size_error
-            assert free_bytes(disk) > 3 * GIB
+        assert 4 * GIB < image_bytes(host) < 6 * GIB
+        await host.take("1")
+        assert not (await host.ask(OpenStore(STORE, 20 * GIB))).size_error
+        assert 21 * GIB <= image_bytes(host) < 23 * GIB
+        shell(data, "fallocate -l 16G third")
+        assert "replicate.size" in (await host.ask(OpenStore(STORE, 500 * GIB))).size_error
+        assert free_bytes(disk) > 10 * GIB
+
+
+async def test_ten_applications_share_their_headroom(tmp_path: Path) -> None:
+    async with host_with_disk(tmp_path, 6000) as (host, disk):
+        stores, free_before = [replace(STORE, deployment=str(number)) for number in range(10)], free_bytes(disk)
+        for store in stores:
+            directory = await host.snapshots.open(store)
+            directory.begin_live()
+            directory.commit_live()
+            await host.ask(TakeSnapshot(store, "1", ""))
+        assert free_before - free_bytes(disk) < 2.7e9
+        shell(directory.live / DATA, "fallocate -l 2G large")
+        await host.ask(OpenStore(stores[-1]))
+        first = await host.ask(OpenStore(stores[0]))
+        assert free_bytes(Path(first.path)) < free_bytes(disk) + IMAGE_BYTES_MIN < 1.5 * GIB
+
+
+async def test_copies_and_reservations_leave_the_last_tenth_of_a_disk(tmp_path: Path, home: StoreHost) -> None:
+    await home.create_live()
+    await home.take("1")
+    async with host_with_disk(tmp_path, 4000) as (host, disk):
+        await host.open()
+        shell(disk, f"fallocate -l {free_bytes(disk) - 600 * MIB} filler")
+        assert "last tenth" in await host.refusal(OpenStore(replace(STORE, deployment="other")))
+        assert "last tenth" in await host.refusal(await home.offer("1", size_bytes=500 * MIB))
+        assert free_bytes(disk) >= shutil.disk_usage(disk).total // 10
+
+
+async def test_on_a_full_host_a_service_gets_no_space_left_and_not_a_read_only_image(tmp_path: Path) -> None:
+    async with host_with_disk(tmp_path, 4000) as (host, disk):
+        data = await host.create_live()
+        await host.ask(OpenStore(STORE))
+        fill(disk / "filler")
+        await host.ask(OpenStore(STORE))
+        shell(data, "LC_ALL=C cat /dev/zero 2>&1 > large | grep -q 'No space left'; sync -f .; rm large; sync -f .")
+        (disk / "filler").unlink()
+        assert not (await host.ask(OpenStore(STORE))).write_error
+        shell(data, "fallocate -l 2G large")
+
+
+async def test_an_image_gives_back_the_space_of_deleted_data(
+    tmp_path: Path, holder: StoreHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(image_shrinking, "EVERY_S", 0.2)
+    async with host_with_disk(tmp_path, 20_000) as (host, _):
+        data = await host.create_live()
+        for name in ("first", "second"):
+            await host.ask(OpenStore(STORE))
+            shell(data, f"fallocate -l 2G {name}")
+        shell(data, "head -c 30M /dev/urandom > last; sha256sum last > sums")  # It is at the end of the image.
+        await host.take("1")
+        assert image_bytes(host) > 4 * GIB
+        shell(data, "rm first second")
+        await host.take("2")
+        await holder.pull(host, "2")
+        await host.ask(DeleteSnapshots(STORE, ("1",)))
+        host.directory.disk.wait_for_freed_space()
+        await until(lambda: btrfs.commit(data) or image_bytes(host) < 1.2 * GIB)
+        await host.restart()
+        shell(host.directory.disk.directory, f"umount groups; btrfs check {IMAGE} > /dev/null 2>&1")
+        await host.ask(OpenStore(STORE))
+        await host.take("3")
+        assert await holder.pull(host, "3", "2") < MIB
+        for each in (host, holder):
+            shell(each.directory.snapshot("3") / DATA, "sha256sum --quiet -c sums")
+        shell(data, "fallocate -l 2G again")
+
+
+async def test_a_large_image_of_an_older_release_shrinks_while_its_files_are_open(
+    home: StoreHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(image_shrinking, "EVERY_S", 0.2)
+    data = await home.create_live()
+    await home.restart()
+    grow = f"fallocate -l 4G {IMAGE}; losetup -c $(findmnt -nvo SOURCE groups); btrfs -q filesystem resize max groups"
+    shell(home.directory.disk.directory, grow)
+    with (data / "log").open("w", buffering=1) as log:
+        log.write("before\n")
+        await home.open()
+        await until(lambda: image_bytes(home) == IMAGE_BYTES_MIN)
+        log.write("after\n")
+    await home.take("1")
+    assert (home.directory.snapshot("1") / DATA / "log").read_text() == "before\nafter\n"
 
 
 async def test_a_holder_reserves_no_size(holder: StoreHost) -> None:
     await holder.open()
     await holder.ask(OpenStore(STORE, 5 * GIB))
-    assert image_bytes(holder) == GIB
+    assert image_bytes(holder) == IMAGE_BYTES_MIN
+
+
+async def test_copies_are_compressed_and_live_data_is_not(home: StoreHost, holder: StoreHost) -> None:
+    shell(await home.create_live(), "yes | head -c 20M > file")
+    await home.take("1")
+    await holder.pull(home, "1")
+    assert not any(piece.is_plain for piece in btrfs.pieces(holder.directory.snapshot("1")) if piece.size_bytes > 4096)
+    await holder.ask(StartFromSnapshot(STORE, "1"))
+    shell(holder.directory.live / DATA, "yes | head -c 1M > file; sync file")
+    assert all(piece.is_plain for piece in btrfs.pieces(holder.directory.live))
+    assert "flushoncommit" in paths.mount_of(holder.directory.path)[1]
 
 
 @pytest.mark.usefixtures("small_images")
@@ -104,11 +219,11 @@ async def test_reflinks_count_once(home: StoreHost, holder: StoreHost) -> None:
 async def test_a_holder_grows_for_reflinks_that_arrive_as_data(home: StoreHost, holder: StoreHost) -> None:
     data = await home.create_live()
     # Linux sends no clones of an extent with more than 1,024 references.
-    shell(data, "yes | head -c 384K > file; for i in $(seq 1030); do cp --reflink file $i; done")
+    shell(data, "head -c 384K /dev/urandom > file; for i in $(seq 1030); do cp --reflink file $i; done")
     taken = await home.take("1")
     await holder.open()
     await holder.ask(await home.offer("1", "", taken.size_bytes, taken.shared_bytes))
-    assert image_bytes(holder) > GIB
+    assert image_bytes(holder) > 400 * MIB
 
 
 @pytest.mark.usefixtures("small_images")
@@ -117,6 +232,7 @@ async def test_where_fallocate_reserves_nothing_the_hosts_free_space_counts(
 ) -> None:
     require_btrfs()
     monkeypatch.setattr(os, "posix_fallocate", lambda file, start, size: os.ftruncate(file, start + size))  # As on ZFS.
+    monkeypatch.setattr(image_file, "fallocate", lambda *_: None)
     with small_disk(tmp_path / "disk", 400) as disk:
         async with store_host(disk / "state") as host:
             await host.create_live()

@@ -40,7 +40,7 @@ async def cramped(tmp_path: Path) -> AsyncIterator[StoreHost]:
     require_btrfs()
     with small_disk(tmp_path / "disk", 400) as disk:
         async with store_host(disk / "state") as made:
-            await made.restart(disk_free_mb=free_bytes(disk) // 10**6 - 285)
+            await made.restart(disk_free_mb=free_bytes(disk) // 10**6 - 271)
             yield made
 
 
@@ -104,7 +104,7 @@ async def test_a_nested_subvolume_stops_snapshots_and_is_not_deleted(home: Store
     assert (data / "inner").exists()
 
 
-async def test_an_image_stays_allocated_and_private_and_grows_at_70_percent(home: StoreHost) -> None:
+async def test_an_image_stays_allocated_and_private_and_grows_with_its_data(home: StoreHost) -> None:
     data = await home.create_live()
     shell(data, "fallocate -l 100M first")
     await home.ask(OpenStore(STORE))
@@ -135,16 +135,16 @@ async def test_an_image_grows_when_metadata_could_not(home: StoreHost) -> None:
     data = await home.create_live()
     shell(data, "for i in $(seq 230); do fallocate -l 1M $i || break; done; sync -f .; rm *[1-9]; sync -f .")
     assert free_bytes(data) > 150 * MIB
-    assert btrfs.device(data).unallocated_bytes < 25 * MIB
+    assert btrfs.device(data).unallocated_bytes < 16 * MIB
     await home.ask(OpenStore(STORE))
-    assert btrfs.device(data).unallocated_bytes > 50 * MIB
+    assert btrfs.device(data).unallocated_bytes > 32 * MIB
 
 
 async def test_on_a_full_host_the_service_comes_first_and_deleted_snapshots_make_room(cramped: StoreHost) -> None:
     data = await cramped.create_live()
     shell(data, "head -c 100M /dev/zero > old")
     await cramped.take("1")
-    shell(data, "rm old; head -c 85M /dev/zero > new; sync -f .")
+    shell(data, "rm old; head -c 90M /dev/zero > new; sync -f .")
     assert (await cramped.ask(OpenStore(STORE))).is_short_of_space
     assert "is full" in await cramped.refusal(TakeSnapshot(STORE, "2", ""))
     assert free_bytes(cramped.config.state_dir) >= cramped.config.disk_free_mb * 10**6

@@ -18,7 +18,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.tasks import TimedOut
-from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES
+from gary.data.snapshots import HEADROOM_BYTES, ample_bytes
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec
@@ -86,9 +86,8 @@ def _note(group: Sequence[Service], host: str, size: int | str) -> str:
     place = f"will be in the agent's replication_dir (default: STATE_DIR/replication) on {host}"
     if isinstance(size, str):
         return f"{subject} {place}; its size is unknown: {size}"
-    used_bytes = size + settings.history_bytes
-    copy_bytes = max(used_bytes / FULL_AFTER_GROWTH, used_bytes + HEADROOM_BYTES)
-    needed = _gigabytes(max(copy_bytes, used_bytes + LIVE_HEADROOM_BYTES, settings.size_bytes + HEADROOM_BYTES))
+    copy_bytes = ample_bytes(size + min(settings.history_bytes, size))
+    needed = _gigabytes(max(copy_bytes, settings.size_bytes and settings.size_bytes + HEADROOM_BYTES))
     others = "the host with the copy" if settings.copies == 1 else f"each of the {settings.copies} hosts with a copy"
     copies = f"{_gigabytes(copy_bytes)} on {others}"
     if not size:

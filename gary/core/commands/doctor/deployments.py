@@ -40,6 +40,12 @@ def replication(facts: HostFacts) -> Iterable[Finding]:
             what = f"snapshots of {slot} that {host} takes can have empty or incomplete files"
             why = "its btrfs is mounted without flushoncommit; that harms programs that do not sync, such as git"
             yield Finding("replication", Severity.WARNING, what, why, remedy)
+        if group.slow_sync_ms:
+            what = f"the disk of {group.home} is too slow for {slot}"
+            why = f"it is busy most of the time, and a synced write of replicated data takes {group.slow_sync_ms} ms"
+            move = shell_command("gary move {} --to NODE", slot)
+            remedy = f"let the program commit less often, or move it to a host with a faster disk: {move}"
+            yield Finding("replication", Severity.WARNING, what, why, remedy)
         if group.current:
             yield Finding("replication", Severity.OK, f"{slot} has a current copy on {listed(group.current)}")
         if group.kept:

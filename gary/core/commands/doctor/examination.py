@@ -150,7 +150,8 @@ class _Examination:
                 arrived = tuple(copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
                 name, current = f"{deployment.name}/{row['name']}", () if row["id"] in troubled else arrived
                 unordered = tuple((each["node_name"], each["remedy"]) for each in row["unordered"])
-                self._replication.append(ReplicationFacts(name, current, len(row["kept"]), unordered))
+                disk = row["home"] or "", row["slow_sync_ms"]
+                self._replication.append(ReplicationFacts(name, current, len(row["kept"]), unordered, *disk))
 
     async def _compare_clock(self, node: NodeId) -> None:
         """Read a peer's clock, and then test the connection to its file transfer port, if that is a fixed one."""

@@ -47,12 +47,15 @@ class ReplicationFacts:
     ``current``: the hosts of its copies, unless the group has a problem.
     ``kept``: the number of snapshots that only an operator removes.
     ``unordered``: each host whose snapshots do not keep the order of writes, and the remedy.
+    ``slow_sync_ms``: how long a synced write takes on ``home`` if its disk is too slow for the services, or None.
     """
 
     slot: str
     current: tuple[str, ...] = ()
     kept: int = 0
     unordered: tuple[tuple[str, str], ...] = ()
+    home: str = ""
+    slow_sync_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,6 +76,8 @@ class GroupJson:
                 for node, report in sorted(survey.reports.items())
                 if report.unordered_remedy and (node == home or node in holders)
             ],
+            "written_bytes_per_day": (survey.home and survey.home.written_bytes_per_day) or None,
+            "slow_sync_ms": (survey.home and survey.home.slow_sync_ms) or None,
             "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
             "waiting": self._waiting_json(survey, code, reason) if code else None,
             "problems": self._problems(survey, home),
@@ -143,6 +145,7 @@ class GroupJson:
             "is_reachable": report is not None,
             "age_s": age_s,
             "bytes_per_minute": None if report is None else _bytes_per_minute(report, self._now_s),
+            "written_bytes_per_day": (report and report.written_bytes_per_day) or None,
             "is_late": is_late,
             "problem": "" if report is None else "; ".join(report.errors),
             "is_damaged": report is not None and bool(report.damage),

@@ -76,6 +76,7 @@ class MemberReport:
     - ``versions``: those that have been healthy on its live data.
     - ``may_home_serve``: it has a sign that the services still run on the home. ``awaits_grants``: it is the home,
       and resumes as soon as the voters answer.
+    - ``written_bytes_per_day`` and ``slow_sync_ms``: see ``DiskLoad``.
     """
 
     record: Record
@@ -105,6 +106,8 @@ class MemberReport:
     versions: dict[Slot, str] = field(default_factory=dict)
     may_home_serve: bool = False
     awaits_grants: bool = False
+    written_bytes_per_day: int = 0
+    slow_sync_ms: int = 0
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -187,6 +190,8 @@ def own_report(group: Group) -> MemberReport:
         versions=dict(local.saved.versions) if is_home else {},
         may_home_serve=_may_home_serve(group),
         awaits_grants=is_home and group.lease.awaits_grants and not local.state_failure and not group.home.failure(),
+        written_bytes_per_day=local.store.load.written_bytes_per_day(local.now),
+        slow_sync_ms=local.store.load.slow_sync_ms(local.now),
     )
 
 
