@@ -8,7 +8,8 @@ import random
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 from tests.chaos import report, runner, timeline
@@ -16,6 +17,7 @@ from tests.chaos.control import COMPOSE_VARIABLE
 from tests.chaos.faults import FAULTS, HOSTS, TARGETS, draw, kinds
 from tests.chaos.judge import Verdict, judge
 from tests.chaos.recording import Recording, load, save
+from tests.chaos.scene import Load
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import in_parallel
 from tests.engines.namespaces import CommandError, run
@@ -67,13 +69,16 @@ def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: 
     """Each cluster takes the next fault. Each step is saved at once, so an interrupted run can still be merged.
 
     Clusters share the cores, so faults of the same load run together. A host that boots would delay a short gap's end.
+    Faults that saturate the cores run last, on a cluster of their own, because two at once would double that load.
     """
-    remaining = iter(plan if clusters == 1 else sorted(plan, key=lambda each: FAULTS[each[0]].load))
+    alone = [each for each in plan if clusters > 1 and FAULTS[each[0]].load is Load.SATURATING]
+    shared = [each for each in plan if each not in alone]
+    remaining = iter(shared if clusters == 1 else sorted(shared, key=lambda each: FAULTS[each[0]].load))
     output.mkdir(parents=True, exist_ok=True)
-    recordings: list[list[Recording]] = [[] for _ in range(clusters)]
+    recordings: list[list[Recording]] = [[] for _ in range(clusters + 1)]
     numbers = iter(range(1, len(plan) + 1))
 
-    def run_cluster(index: int) -> None:
+    def run_cluster(faults: Iterator[tuple[str, str]], index: int) -> None:
         name, own = f"cluster-{index + 1}", recordings[index]
 
         def on_step(recording: Recording, verdict: Verdict) -> None:
@@ -82,9 +87,10 @@ def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: 
             save(own, output / f"{name}.json")
             print(f"[{next(numbers)}/{len(plan)}] {name} {report.progress(verdict)}", flush=True)
 
-        runner.run(remaining, options, output / name, on_step)
+        runner.run(faults, options, output / name, on_step)
 
-    in_parallel(run_cluster, range(clusters))
+    in_parallel(partial(run_cluster, remaining), range(clusters))
+    run_cluster(iter(alone), clusters)
     return [recording for own in recordings for recording in own]
 
 
