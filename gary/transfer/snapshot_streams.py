@@ -182,6 +182,8 @@ def _limiting_space(request: ReceiveSnapshot, receiver: Program) -> Iterator[Non
         try:
             while not failures and not is_over.wait(_SPACE_CHECK_S):
                 check()
+        except OSError as error:
+            failures.append(TransferFailed(f"cannot receive the snapshot: {paths.describe(error)}"))
         finally:
             kill(receiver.process)
 
