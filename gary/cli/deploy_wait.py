@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
 POLL_INTERVAL_S = 0.2
-FIRST_POLL_INTERVAL_S = 0.04
+FIRST_POLL_INTERVAL_S = 0.1
 """Pauses grow from this to ``POLL_INTERVAL_S``, so a quick deploy ends soon and a slow one costs the agent little."""
 STALL_TIMEOUT_S = 15.0
 """A deploy counts as stuck when nothing has changed for this long and nothing is in progress.

@@ -124,10 +124,10 @@ class Benchmark:
         """Yield the seconds until all containers run, for a new cluster's first application and for its second."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             for number, work in enumerate((DEPLOY, NEXT_DEPLOY), start=1):
+                self._settle()
                 begin = contestant.deploy(self._hosts, CONTAINERS, self._network, f"benchmark{number}")
                 end = watch.wait_until(at_least(number * CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S)
                 yield work, None if end is None else end - begin
-                self._settle()
 
     def loss(self, contestant: Contestant, loss: Loss) -> float | None:
         """Return the seconds until all containers run on the remaining hosts.
@@ -165,7 +165,7 @@ class Benchmark:
             return idle_usage(self._hosts.hosts, duration_s)
 
     def _settle(self) -> None:
-        """Wait for the activity after a deploy to die down, so that it does not affect the next measurement."""
+        """Wait for the activity after a join or a deploy to die down, so that it does not affect the next measurement."""
         time.sleep(3)
 
 

@@ -139,6 +139,9 @@ def deploy(
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.
     """
+    from gary.cli.images.early_connection import connect_early
+
+    connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.compose_files import ComposeSelection, read_application
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
@@ -164,7 +167,14 @@ def deploy(
                 planned.show(asks=not (dry_run or yes))
                 kept |= planned.images
             local_artifacts = prepare_artifacts(
-                found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run, kept=kept
+                found,
+                client(context),
+                artifacts,
+                bundle.blobs,
+                build=build,
+                dry_run=dry_run,
+                kept=kept,
+                connection=connection,
             )
 
             def send(chosen: "LocalArtifacts") -> Answer:

@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -31,9 +32,13 @@ _ENGINE_HINT: Final = "start Docker, or set DOCKER_HOST to another engine, so th
 
 
 class Docker:
-    """A wrapper for the ``docker`` command on the user's machine. Its methods raise ``CommandError``."""
+    """A wrapper for the ``docker`` command on the user's machine. Its methods raise ``CommandError``.
 
-    def __init__(self) -> None:
+    ``connection``: one from ``connect_early``, for a single call of ``local_images``.
+    """
+
+    def __init__(self, connection: socket.socket | None = None) -> None:
+        self._connection = connection
         self._engine_ids: dict[str, str] = {}
         """Maps the config digest of each image that ``look`` found to Docker's ID for that image."""
 
@@ -119,7 +124,7 @@ class Docker:
         from gary.engine.dialing import through_docker
 
         try:
-            with through_docker(stderr=subprocess.DEVNULL) as connection:
+            with self._connection or through_docker(stderr=subprocess.DEVNULL) as connection:
                 engine = ConnectedEngine(connection, ANSWER_TIMEOUT_S)
                 if engine.is_podman:
                     return None

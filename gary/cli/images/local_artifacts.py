@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Container, Sequence
 from dataclasses import replace
 from functools import partial
@@ -34,13 +35,14 @@ def prepare_artifacts(
     build: bool | None,
     dry_run: bool,
     kept: KeptImages | None = None,
+    connection: socket.socket | None = None,
 ) -> LocalArtifacts:
     """Run the necessary builds, and return the images, files and registry credentials that the deploy can use.
 
     ``build`` is True for ``--build``, False for ``--no-build``, and otherwise None. A dry run only validates the
     builds. An image that only the ``kept`` services use is neither built nor looked up.
     """
-    spec, docker, kept = application.spec, Docker(), kept or {}
+    spec, docker, kept = application.spec, Docker(connection), kept or {}
     by_tag = [service for service in spec.services if service.name not in kept]
     names = {service.image for service in by_tag if service.image and service.runtime is not RuntimeName.PROCESS}
     unused = {service.image for service in spec.services} - {service.image for service in by_tag}
