@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gary.data.snapshots import IMAGE_BYTES_MIN
 from tests.engines.bank import FAILOVER, SQLITE, bank
 from tests.engines.hosts import Cluster
 from tests.engines.loop_devices import damage_image
@@ -23,11 +24,11 @@ def test_a_move_replaces_a_damaged_copy_and_reserves_the_size(hosts: Cluster) ->
         for _ in range(2):  # The first snapshot may have begun before the write.
             app.wait_for_copies()
         (image,) = target.machine.outside(target.agent.directory).glob("replication/*/image.btrfs")
-        assert image.stat().st_size == 2**30
+        assert image.stat().st_size == IMAGE_BYTES_MIN
         damage_image(image, ROW.encode())
 
         home.agent.gary("move", "bank/sqlite", "--to", target.name)
         assert Inside(target, SQLITE.slot).run("tail", "-c", str(len(ROW) + 1), "/common/table").strip() == ROW
-        assert image.stat().st_size > 4 * 2**30
+        assert image.stat().st_blocks * 512 > 4 * 2**30
         (group,) = target.agent.ask("/v1/deployments/bank")["replication"]
         assert not group["damaged"]

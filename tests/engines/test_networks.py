@@ -355,5 +355,7 @@ def test_applications_are_isolated_and_a_non_member_learns_no_name_or_address(
         assert found(words, files(outsider.agent.directory)) == []
         assert found(words, words_of(outsider.agent)) == []
         assert found(words, wire.received()) == []
-        router = outsider.machine.run(["ip", "netns", "exec", ROUTER, "sh", "-ec", "ip route; wg show all peers"])
+        router = outsider.machine.run(
+            ["ip", "netns", "exec", ROUTER, "sh", "-ec", "ip route | sed /^default/d; wg show all peers"]
+        )
         assert router == "", "the non-member's router has no network and no peer"

@@ -8,7 +8,7 @@ import pytest
 
 from tests.engines.applications import SLEEP
 from tests.engines.hosts import Cluster, Host, cluster
-from tests.engines.networked import DEPLOY_TIMEOUT_S, Inside, answering, service
+from tests.engines.networked import DEPLOY_TIMEOUT_S, ROUTER, Inside, answering, service
 from tests.engines.requirement import require_engines, require_programs
 
 pytestmark = pytest.mark.engine
@@ -55,8 +55,11 @@ def test_a_removed_application_leaves_no_network_even_where_the_agent_was_down(h
 
     def left(host: Host) -> list[str]:
         networks = [network["Name"] for network in host.engine.ask("GET", "/networks")]
-        words = [*networks, *host.machine.run(["ip", "netns"]).split(), *host.machine.run(["ip", "link"]).split()]
-        return [word for word in words if word.startswith("gary")]
+        words = [*networks, *host.machine.run(["ip", "link"]).split()]
+        in_router = host.machine.run(
+            ["ip", "netns", "exec", ROUTER, "sh", "-ec", "ip route | sed /^default/d; wg show all peers"]
+        )
+        return [word for word in words if word.startswith("gary")] + in_router.splitlines()
 
     hosts.eventually(lambda: not left(first), DEPLOY_TIMEOUT_S, "nothing is left where a container stopped slowly")
     hosts.eventually(lambda: not left(second), DEPLOY_TIMEOUT_S, "nothing is left where the agent was down")
