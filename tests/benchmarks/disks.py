@@ -156,7 +156,7 @@ def synced_writes() -> dict[str, str]:
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         ext4, native = stack.enter_context(small_disk(Path(directory, "ext4"), 2000)), Path(directory, "btrfs")
         native.mkdir()
-        shell(native, "truncate -s 2G ../image; mkfs.btrfs -q ../image; mount -o loop,noatime ../image .")
+        shell(native, "truncate -s 2G ../image; mkfs.btrfs -q ../image > /dev/null; mount -o loop,noatime ../image .")
         stack.callback(shell, native.parent, f"umount --lazy {native}")
         return {
             "a plain volume on ext4": writes(ext4, ext4),

@@ -616,7 +616,7 @@ def test_a_deploy_polls_often_at_first_and_less_often_later() -> None:
     client: Any = _FakeClient(*[a_status("converging", a_slot("web/1", "starting"))] * 150, WHOLE)
     wait_until_converged(client, "shop", "g1", 60.0, clock=lambda: sum(pauses), sleep=pauses.append)
     assert pauses == sorted(pauses)
-    assert (pauses[0], pauses[-1]) == (0.04, 0.2)
+    assert (pauses[0], pauses[-1]) == (0.1, 0.2)
 
 
 def test_a_convergence_failure_lists_every_reason() -> None:
