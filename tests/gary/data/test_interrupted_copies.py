@@ -97,7 +97,7 @@ async def test_a_snapshot_continues_from_a_source_that_sends_it_whole_again(
     send, tls = snapshot_streams.send, workers.credentials()
     # Like Gary 0.15, this source does not read what the client already has.
     monkeypatch.setattr(
-        snapshot_streams, "send", lambda connection, offer, _, count: send(connection, offer, {}, count)
+        snapshot_streams, "send", lambda to, streams, offer, _, count: send(to, streams, offer, {}, count)
     )
     server = workers.Host(tmp_path / "old").server
     offer = SnapshotOffer(f"{STORE.deployment}/{STORE.group}/1/", home.directory.snapshot("1"), None)
@@ -126,7 +126,8 @@ async def test_an_interrupted_snapshot_gives_way_to_a_removal_and_to_another_one
     await interrupt(holder, await home.offer("1"))
     await home.take("2")
     await holder.pull(home, "2")
-    assert [path.name for path in holder.directory.snapshots.iterdir()] == ["2"]
+    assert await holder.names() == ["2"]
+    assert not any(holder.directory.incoming.iterdir())
 
 
 async def test_an_interrupted_snapshot_expires(
