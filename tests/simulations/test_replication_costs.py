@@ -18,7 +18,12 @@ __all__ = ["it"]
 
 def warnings_after_deploy(it: Console, world: Replicated) -> list[str]:
     it.cluster, it.at = world.cluster, world.deploy(database(Partition.HOLD, OFTEN))
-    return copy_warnings(Client(it.agent.socket_path, it.agent.socket_path.with_name("key")), "shop", it.json("status shop"), world.cluster.run)
+    return copy_warnings(
+        Client(it.agent.socket_path, it.agent.socket_path.with_name("key")),
+        "shop",
+        it.json("status shop"),
+        world.cluster.run,
+    )
 
 
 def test_a_deploy_warns_about_a_host_that_has_no_room_for_its_copy(it: Console, monkeypatch) -> None:
