@@ -165,7 +165,7 @@ class Benchmark:
             return idle_usage(self._hosts.hosts, duration_s)
 
     def _settle(self) -> None:
-        """Wait for the activity after a join or a deploy to die down, so that it does not affect the next measurement."""
+        """Wait for the activity after a join or a deploy to end, so that it does not affect the next measurement."""
         time.sleep(3)
 
 
