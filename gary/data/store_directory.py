@@ -179,8 +179,17 @@ class StoreDirectory:
             )
         aside = tuple(sorted(path.stem for path in self.disk.directory.glob(f"*{DAMAGED}")))
         return StoreContents(
-            *(str(self.path), has_live_data, stored, error, is_short, size_error, self.disk.read_errors()),
-            *(self.integrity, aside, self.disk.unordered_remedy(), self.disk.activity()),
+            str(self.path),
+            has_live_data,
+            stored,
+            write_error=error,
+            is_short_of_space=is_short,
+            size_error=size_error,
+            read_errors=self.disk.read_errors(),
+            integrity=self.integrity,
+            damaged_images=aside,
+            unordered_remedy=self.disk.unordered_remedy(),
+            activity=self.disk.activity(),
         )
 
     def begin_live(self, source: Path | None = None) -> Path:
