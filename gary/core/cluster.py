@@ -59,6 +59,7 @@ class Cluster:
         engines: Engines,
         advertising: Advertising,
         tell: Callable[[str, str], None],
+        stored_name: Callable[[NodeId], str],
     ) -> None:
         self.alive: Layered[NodeId, int] = Layered()
         self.alive[node] = boot_epoch
@@ -78,6 +79,7 @@ class Cluster:
         self._engines = engines
         self._advertising = advertising
         self._log_event = tell
+        self._stored_name = stored_name
         self._started_at = 0.0
         self._missing: dict[NodeId, float] = {}
         self._forgotten: dict[NodeId, float] = {}
@@ -383,7 +385,7 @@ class Cluster:
         if node == self._node:
             return self._advertising.name
         profile = self._profiles.get(node)
-        return node[:8] if profile is None else profile.name
+        return self._stored_name(node) if profile is None else profile.name
 
     def address_error(self, node: NodeId) -> str:
         """Return the cause and the fix if ``node`` says that it cannot be dialled, or an empty string."""

@@ -195,7 +195,13 @@ class Node:
         )
         self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
         self.cluster: Cluster = Cluster(
-            self.node, self.boot_epoch, self.swim, self.engines, self.advertising, self.events.tell
+            self.node,
+            self.boot_epoch,
+            self.swim,
+            self.engines,
+            self.advertising,
+            self.events.tell,
+            self.enrolment.name_of,
         )
         self.trust = Trust(self)
         self.restart_grace = AgentRestartGrace(

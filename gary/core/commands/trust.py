@@ -139,9 +139,9 @@ async def plan(here: CommandedNode, command: Command) -> Json:
 def _find_node(here: CommandedNode, wanted: str) -> NodeId:
     """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""
     # A deployment remembers a node for longer than gossip does, and may be waiting for it.
-    names = {node: here.cluster.display_name(node) for each in here.deployments.values() for node in each.state.members}
-    names |= {node: here.enrolment.name_of(node) for node in here.enrolment.peers}
-    names |= {member.node: here.cluster.display_name(member.node) for member in here.swim.members()}
+    nodes = [*here.enrolment.peers, *(node for each in here.deployments.values() for node in each.state.members)]
+    nodes += (member.node for member in here.swim.members())
+    names = {node: here.cluster.display_name(node) for node in nodes}
     names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
     return find_node(wanted, names)
 

@@ -12,7 +12,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.health.problems import Problem, of_group, on_one_node, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
-from gary.core.notifications.host_alerts import PLANNED_S, name_of, patience_for
+from gary.core.notifications.host_alerts import PLANNED_S, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import REMEMBERED_S, Alert, Kind, Subject
 from gary.identity import DeploymentId, NodeId
@@ -30,7 +30,7 @@ ROLLBACK_S = 5.0
 def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts that every member can see."""
     id, state, view = deployment.id, deployment.state, deployment.view()
-    names, plan = partial(name_of, here), partial(advertised_relocations, here.cluster, here.networks, state, view)
+    names, plan = here.cluster.display_name, partial(advertised_relocations, here.cluster, here.networks, state, view)
     for problem in problems(state, view, here.cluster.paths, names, here.clock.wall_s(), relocations=plan):
         yield from _degraded(here, id, state, problem) if problem.degrades else _failed(id, problem)
     yield from _failovers(here, id, state)
@@ -39,7 +39,7 @@ def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
 def of_copies(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts about replicated data that only this node can see."""
     for group in here.replicator.health(deployment.id):
-        for problem in of_group(deployment.state, group, partial(name_of, here)):
+        for problem in of_group(deployment.state, group, here.cluster.display_name):
             yield from _of_group(here, deployment, group, problem)
 
 
@@ -48,7 +48,7 @@ def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, p
         subject = Subject(kind, deployment.id, node, group.id)
         return Alert(subject, title, detail, _status(deployment.state), patience_s, is_local=True)
 
-    name, host = f"{deployment.name}/{group.slots[0]}", name_of(here, problem.node)
+    name, host = f"{deployment.name}/{group.slots[0]}", here.cluster.display_name(problem.node)
     late, risk = f"a copy of {name} is late", "A failover would lose more than max_data_loss, or cannot happen"
     match problem.code:
         case ProblemCode.DATA_DAMAGED | ProblemCode.COPY_DAMAGED:
@@ -95,7 +95,7 @@ def _capitalised(text: str) -> str:
 
 def _degraded(here: NotifyingNode, id: DeploymentId, state: State, problem: Problem) -> Iterator[Alert]:
     """Each ``cause`` has its own time, so that a series of short problems, as in a deploy, makes no message."""
-    node, host = problem.node, name_of(here, problem.node)
+    node, host = problem.node, here.cluster.display_name(problem.node)
     cause, detail = f"{problem.code} {node}", f"On {host}, {problem.cause}" if node else problem.cause
     patience_s = PLANNED_S * here.cluster.is_drained(node)
     match problem.code:
@@ -131,8 +131,10 @@ def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[
             (former, at_s, lost_s, if_down_s), home = entry.takeover, entry.record.home
             lost = f"{lost_s} s of writes to disk"
             if if_down_s is not None and if_down_s < lost_s:
-                lost = f"{if_down_s} s of writes to disk ({lost_s} s if {name_of(here, former)} kept running)"
+                lost = (
+                    f"{if_down_s} s of writes to disk ({lost_s} s if {here.cluster.display_name(former)} kept running)"
+                )
             title = f"{state.name}/{entry.slots[0]} failed over and lost up to {lost}"
             time = f"{at_s // 3600 % 24:02}:{at_s // 60 % 60:02}:{at_s % 60:02} UTC"
-            detail = f"{name_of(here, home)} took over from {name_of(here, former)} at {time}."
+            detail = f"{here.cluster.display_name(home)} took over from {here.cluster.display_name(former)} at {time}."
             yield Alert(Subject(Kind.FAILOVER, id, home, f"{entry.group} {at_s}"), title, detail, _status(state))

@@ -24,10 +24,6 @@ FREE_BYTES_ENOUGH = 10 * 1024**3
 """A large disk is not nearly full while it has this much room."""
 
 
-def name_of(here: NotifyingNode, node: NodeId) -> str:
-    return here.cluster.display_name(node) if here.cluster.profile(node) else here.enrolment.name_of(node)
-
-
 def patience_for(here: NotifyingNode, node: NodeId) -> float:
     """Return how long ``node`` may be down without an alarm."""
     profile = here.cluster.profile(node)
@@ -53,7 +49,11 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
             detail = "Other hosts take over what they can. Check its power, its network and its agent."
             patience_s = math.inf if cluster.is_drained(node) else patience_for(here, node)
             yield Alert(
-                Subject(Kind.LOST, "", node), f"{name_of(here, node)} is down", detail, "Run: gary nodes", patience_s
+                Subject(Kind.LOST, "", node),
+                f"{here.cluster.display_name(node)} is down",
+                detail,
+                "Run: gary nodes",
+                patience_s,
             )
     view = cluster.view(State())
     for node in sorted({*view.faults, *view.unreachable}):

@@ -12,7 +12,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.events import EventLog
 from gary.core.networks.networking import Networking
 from gary.core.replication.manager import ReplicationManager
-from gary.core.stored.enrolment import Enrolment
 from gary.core.stored.tombstones import Tombstones
 from gary.core.stored.write_queue import After
 from gary.core.tasks import Tasks
@@ -29,7 +28,6 @@ class NotifyingNode(Protocol):
     tasks: Tasks
     swim: Swim
     cluster: Cluster
-    enrolment: Enrolment
     deployments: dict[DeploymentId, Deployment]
     tombstones: Tombstones
     networks: Networking

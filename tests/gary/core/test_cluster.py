@@ -53,7 +53,13 @@ class Observer:
             Conditions(Clock(lambda effects: None, lambda: 1), lambda: None),
         )
         self.cluster = Cluster(
-            A, 1, make_swim(node=A), engines, self.advertising, lambda kind, message: self.logged.append(message)
+            A,
+            1,
+            make_swim(node=A),
+            engines,
+            self.advertising,
+            lambda kind, message: self.logged.append(message),
+            lambda node: node[:8],
         )
         self.cluster.start((B,), (), 10.0)
         self._statuses: dict[NodeId, Status] = {}
