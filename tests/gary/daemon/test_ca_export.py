@@ -36,6 +36,7 @@ def test_an_import_recovers_a_cluster_that_has_lost_every_holder_of_the_ca_key(t
     with ExitStack() as running:
         lost, survivor, new = (running.enter_context(RealAgent(tmp_path / f"node-{number}")) for number in range(3))
         succeeds(survivor, "join", "--token-file", "-", given=invite(lost, "--no-vouch"))
+        survivor.until(lambda: alive(survivor) == {name(lost), name(survivor)}, "the first node's name is unknown")
         assert "does not hold it" in fails(survivor, "ca", "export", str(file))
         printed = succeeds(lost, "ca", "export", str(file), "--json")
         key = lost.client.call(ops.EXPORT_CA)["key"]

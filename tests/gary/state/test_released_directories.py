@@ -19,7 +19,20 @@ from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answer
 PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
 CORRECTED = {
     # No engine answers the agent, so its replicated data is not served.
-    HERE / "0.14.0" / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"]
+    HERE / "0.14.0" / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"],
+    # A node that is down had the start of its ID as its name, although its name was stored.
+    HERE / "0.2.0" / "docker.tar.xz": ["/invitations/invitations/0/admitted/0 was 'd47b55df' and is 'h2'"],
+    HERE / "0.14.0" / "docker.tar.xz": ["/invitations/invitations/0/admitted/0 was 'b1d1ce65' and is 'h2'"],
+    HERE / "0.15.0" / "docker.tar.xz": [
+        "/invitations/invitations/0/admitted/0 was '90c78851' and is 'h2'",
+        "/ps/deployments/2/problems/0/node_name was '90c78851' and is 'h2'",
+    ],
+    HERE / "0.15.0" / "member.tar.xz": [
+        "/ps/deployments/0/problems/0/node_name was 'e9edb742' and is 'node-2'",
+        "/ps/deployments/0/problems/1/node_name was '638460fd' and is 'node-3'",
+        "/ps/deployments/1/problems/0/node_name was '638460fd' and is 'node-3'",
+        "/ps/deployments/1/problems/1/node_name was 'e9edb742' and is 'node-2'",
+    ],
 }
 
 
