@@ -116,7 +116,7 @@ class LinuxNetwork:
         self._lost: frozenset[str] = frozenset()
         """The subnets of hosts that are down and whose open connections have already been reset."""
         self._plan = _plan(Wanted(), settings)
-        self._done: dict[int, object] = {}
+        self._done: dict[str, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
         self._repaired_at = self._regained_at = -math.inf
         self._repaired_links = 0
@@ -155,7 +155,7 @@ class LinuxNetwork:
             lost = {peer.key for peer in self._plan.requested.peers if peer.is_lost}
             if any(peer.key in lost and not peer.is_lost for peer in wanted.peers):
                 self._regained_at = time.monotonic()
-            if self._is_quiet():  # A full repair would delay the next change, by seconds on a busy host.
+            if self._is_quiet(wanted):  # A full repair would delay the next change, by seconds on a busy host.
                 if wanted == self._plan.requested:
                     self._quiet_repairs += 1  # DNS and ingress have helper processes, whose state no event announces.
             elif self._is_repair_due(wanted):
@@ -180,9 +180,13 @@ class LinuxNetwork:
         since = time.monotonic() - _BURST_S
         return self._regained_at < since and (wanted == self._plan.requested or self._repaired_at < since)
 
-    def _is_quiet(self) -> bool:
-        """Whether the router is watched for damage, all peers answer, and no device of the host has changed."""
-        is_recent = time.monotonic() < self._repaired_at + _QUIET_S and self._repaired_links == self._bridges.changes
+    def _is_quiet(self, wanted: Wanted) -> bool:
+        """Whether the router is watched for damage, all peers answer, and no device of the host has changed.
+
+        Each new container changes the devices, so they count only for a periodic repair, for which nothing waits.
+        """
+        has_same_links = self._repaired_links == self._bridges.changes or wanted != self._plan.requested
+        is_recent = time.monotonic() < self._repaired_at + _QUIET_S and has_same_links
         return self._is_kept_repaired and is_recent and all(map(self._paths.reaches, self._plan.valid.peers))
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
@@ -249,7 +253,8 @@ class LinuxNetwork:
     async def _set_up(self) -> list[NetworkFailed]:
         """Run every setup step whose input changed, and return the errors of those that failed.
 
-        The firewall comes first, so that no packet is forwarded unfiltered.
+        The firewall comes first, so that no packet is forwarded unfiltered. Independent steps run at the same time,
+        because new containers wait for them, and ``nft`` spends much of its time waiting for the kernel.
         """
         self._is_set_up = True
         try:
@@ -261,28 +266,35 @@ class LinuxNetwork:
         layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.valid.networks]
         ports = [(net.id, to.protocol, to.host_port, to.port) for net in plan.valid.networks for to in net.ingress]
         bridges = [bridge(network.id) for network in plan.valid.networks]
-        steps: Sequence[tuple[Callable[[], Awaitable[None]], object]] = (
-            (self._set_firewall, plan.firewall),
-            (partial(guard, self._host_tables, self._namespace.name, bridges), layout),
-            (partial(allow_fragments, self._host_tables, self._namespace.name, self._settings.mtu), True),
-            (partial(self._dns.serve, plan.names), (plan.names, self._quiet_repairs)),
-            (
-                self._set_devices,
-                (layout, plan.valid.probe_address, [peer.mtus for peer in plan.valid.peers if peer.mtus]),
-            ),
-            (partial(self._tunnel.set_peers, plan.valid.peers, plan.valid.probe_address), (layout, plan.valid.peers)),
-            (partial(self._paths.probe, plan.valid), plan.valid.peers),
-            (self._plug_in_all, layout),
-            (partial(self._detour.load, plan.detour), (plan.detour, self._detour.failures)),
-            (partial(self._ingress.publish, plan.valid.networks), (ports, self._quiet_repairs)),
-        )
-        for number, (step, step_input) in enumerate(steps):
-            if self._done.get(number) != step_input:
+        valid, host, name = plan.valid, self._host_tables, self._namespace.name
+
+        async def run(key: str, step: Callable[[], Awaitable[None]], step_input: object) -> None:
+            if self._done.get(key) != step_input:
                 try:
                     await step()
-                    self._done[number] = step_input
+                    self._done[key] = step_input
                 except NetworkFailed as failure:
                     failures.append(failure)
+
+        async def filter_host() -> None:
+            await run("guard", partial(guard, host, name, bridges), layout)
+            await run("fragments", partial(allow_fragments, host, name, self._settings.mtu), True)
+
+        async def connect() -> None:
+            mtus = [peer.mtus for peer in valid.peers if peer.mtus]
+            await run("devices", self._set_devices, (layout, valid.probe_address, mtus))
+            await run(
+                "tunnel", partial(self._tunnel.set_peers, valid.peers, valid.probe_address), (layout, valid.peers)
+            )
+            await run("probes", partial(self._paths.probe, valid), valid.peers)
+            await run("bridges", self._plug_in_all, layout)
+
+        names = run("dns", partial(self._dns.serve, plan.names), (plan.names, self._quiet_repairs))
+        await asyncio.gather(run("firewall", self._set_firewall, plan.firewall), filter_host(), names)
+        await asyncio.gather(
+            connect(), run("detour", partial(self._detour.load, plan.detour), (plan.detour, self._detour.failures))
+        )
+        await run("ingress", partial(self._ingress.publish, valid.networks), (ports, self._quiet_repairs))
         if failures:
             self._done.clear()
         self._note_outcome("; ".join(str(each) for each in failures if not isinstance(each, PortsTaken)))
