@@ -34,6 +34,11 @@ _SERVICE_HOSTS = ("hooks.slack.com", "discord.com", "discordapp.com", "ntfy.sh",
 """Apprise understands the web addresses that these services give to their users."""
 _FORBIDDEN = re.compile(r"template|pgp.*|wkd|optional")
 """The options of those services that read or write local files, or that hide a failure."""
+_UNESCAPED_CHATS = ("Discord", "Mattermost")
+"""These render Markdown, although Apprise sends them text. It escapes the text for the other chat services."""
+_CHATS = (*_UNESCAPED_CHATS, "Zulip", "Rocket.Chat", "Slack", "Matrix", "Telegram", "Google Chat")
+_MENTION = re.compile(r"(?<!\w)@|@(?=everyone|here|room)")
+_MARKUP = re.compile(r"[\\`*_~|\[\]<>#]")
 REQUEST_TIMEOUT_S = 15.0
 LIFETIME_S = 60
 """The agent kills this process much earlier, unless the agent has died."""
@@ -101,8 +106,23 @@ def _send_to_service(service: NotifyBase, message: Mapping[str, Any]) -> str:
     cause, log = _Cause(), logging.getLogger("apprise")
     log.setLevel(logging.DEBUG)
     log.addHandler(cause)
-    is_sent = Apprise(service).notify(message["body"], message["title"], _type_of(message), body_format="text")
+    title, body = _as_text(service, message["title"], message["body"])
+    is_sent = Apprise(service).notify(body, title, _type_of(message), body_format="text")
     return "" if is_sent else cause.text or "the service did not accept the message"
+
+
+def _as_text(service: NotifyBase, title: str, body: str) -> tuple[str, str]:
+    """Keep a chat service from reading mentions and Markdown in a message, which may quote a container's error."""
+    name = str(service.service_name)
+    if name not in _CHATS:
+        return title, body
+    title, body = (_MENTION.sub("@\N{ZERO WIDTH SPACE}", text) for text in (title, body))
+    if name == "Zulip":  # Its Markdown has no escapes. The title is a topic, which is plain text.
+        fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", body)))
+        return title, f"{fence}text\n{body}\n{fence}"
+    if name in _UNESCAPED_CHATS and "format=markdown" not in service.url():  # type: ignore[no-untyped-call]
+        title, body = (_MARKUP.sub(r"\\\g<0>", text) for text in (title, body))
+    return title, body
 
 
 def _send_to_web(url: str, message: Mapping[str, Any] | None) -> str:

@@ -39,6 +39,25 @@ def test_a_message_arrives_as_plain_text_and_a_refusal_gives_only_its_status(url
         assert send(url, inbox.port) == ("SMTP status 554" if url == MAIL else "HTTP status 403")
 
 
+@pytest.mark.parametrize("url", [f"discord://{'1' * 18}/{'t' * 64}", "mmost://127.0.0.1:{port}/token"])
+def test_a_chat_service_gets_no_mention_and_no_markup(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    from apprise.plugins.discord import NotifyDiscord
+
+    message = {
+        "title": "a_b_c failed",
+        "body": "x@everyone @all <@1> [a](http://b) **c** root@node-1",
+        "is_alarm": True,
+    }
+    with webhook() as inbox:
+        monkeypatch.setattr(NotifyDiscord, "notify_url", f"http://127.0.0.1:{inbox.port}")
+        job = {"action": "send", "url": url.format(port=inbox.port), "is_heartbeat": False, "message": message}
+        assert notifier.run(job) == ""
+    assert inbox.letters[0].body.replace("\N{ZERO WIDTH SPACE}", "!").splitlines() == [
+        r"a\_b\_c failed",
+        r"x@!everyone @!all \<@!1\> \[a\](http://b) \*\*c\*\* root@node-1",
+    ]
+
+
 @pytest.mark.parametrize("url", [*WEB, MAIL])
 def test_a_closed_port_gives_the_error_of_the_system(url: str) -> None:
     with socket.socket() as closed:
