@@ -64,8 +64,9 @@ RESOURCE_TYPES = (
     "cgroup",
     "annotation",
     "repository",
+    "address",
 )
-"""The types of the foreign resources that ``gary.core.host.host_policy`` reports, and that of backup repositories."""
+"""The types of the resources that ``gary.core.host.host_policy`` reports, and that of backup repositories."""
 LISTED_MAX = 32
 """The maximum length of the lists that a node publishes: allowed directories and resources, and emulated platforms."""
 LOG_FORMATS = ("text", "json")

@@ -18,6 +18,7 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     5: "0.14",
     6: "0.14",
     7: "0.15",
+    8: "0.16",
 }
 """Maps each format number to the first release that can read it."""
 
@@ -55,6 +56,9 @@ SECRET_TOKENS: Final = 7
 """Nodes that read this format replace the origin of an external secret when a key loses access to it."""
 NOTIFICATIONS: Final = 7
 """Nodes that read this format send notifications."""
+CONFINEMENT: Final = 8
+"""The first format that marks the services which hosts must confine. Its readers allow applications their own
+directories, and erase removed receivers."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

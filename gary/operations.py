@@ -211,6 +211,10 @@ GRANT_CLUSTER = Operation(
     _GRANT[1],
     traits=_UNINTERRUPTIBLE,
 )
+REVOKE_KEY = Operation(
+    "revoke_key", {_CLUSTER_ADMIN: "operators:revoke_key"}, "POST /v1/revocations", _GRANT[0], traits=_UNINTERRUPTIBLE
+)
+CHECK_GRANT = Operation("check_grant", {_NODE: "shared_grants:answer"}, "", _ID, Field("key", text(64)))
 HELLO = Operation("hello", {DEPLOYMENT_KEYS: "operators:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
 RELAY = Operation(

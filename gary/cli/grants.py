@@ -10,9 +10,18 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.output.cells import cell, local_time
 from gary.cli.output.tables import TextTable
-from gary.cli.terminal import print_json, print_stderr, print_warnings, progress_message, show
+from gary.cli.terminal import (
+    print_json,
+    print_result,
+    print_stderr,
+    print_stdout,
+    print_warnings,
+    progress_message,
+    show,
+)
 from gary.core.commands.node_names import counted
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +43,23 @@ class Terms:
             answer = agent.call(ops.GRANT, app=app, operator=operator, revoke=self.revoke)
         return with_warnings_printed(answer)
 
-    def outcome(self, key: str, subject: str, answer: Answer) -> str:
+    def report(self, agent: Client, key: str, subject: str, answer: Answer, *details: str, as_json: bool) -> None:
+        """Print the outcome. After a revocation, that includes the grants that the key still has."""
+        remaining = grants_of(agent, key) if self.revoke else []
+        if as_json:
+            print_json({**answer, "remaining": remaining} if self.revoke else answer)
+            return
+        print_stdout(self._outcome(key, subject, answer, remaining), *details)
+        if remaining:
+            print_stdout("the key still has these grants:")
+            print_stdout(*(f"  {row['application'] or 'the cluster'}: {row['role']}" for row in remaining))
+            print_stdout(f"to revoke them all, for ever: {shell_command('gary grant --everywhere {} --revoke', key)}")
+
+    def _outcome(self, key: str, subject: str, answer: Answer, remaining: list[Answer]) -> str:
         if self.revoke:
-            return f"{key} no longer has access to {subject}"
+            return (
+                f"revoked the grant of {key} for {subject}" if remaining else f"{key} no longer has access to {subject}"
+            )
         until = f" until {local_time(answer['expires_at'])}" if answer.get("expires_at") else ""
         return f"{key} now has access to {subject}" + (f" with the role {self.role}" if self.role else "") + until
 
@@ -46,20 +69,37 @@ def with_warnings_printed(answer: Answer) -> Answer:
     return answer
 
 
-def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
-    """Print the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
+def revoke_everywhere(agent: Client, operator: str, *, as_json: bool) -> None:
+    with progress_message("revoking the key"):
+        answer = with_warnings_printed(agent.call(ops.REVOKE_KEY, operator=operator))
+    lines = (
+        f"{answer['operator']} is revoked everywhere, for ever",
+        "check 'gary grant --list' for keys that it granted",
+    )
+    print_result(answer, "; ".join(lines), as_json=as_json)
+
+
+def grants_of(agent: Client, key: str) -> list[Answer]:
+    """Return the key's valid grants, as far as this user may see them."""
+    return [row for row in _all_rows(agent, None) if row["key"] == key and not row["expired"]]
+
+
+def _all_rows(agent: Client, app: str | None) -> list[Answer]:
+    """Return the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
     with progress_message("reading the grants"):
         rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST), None, "nodes")))
         if app:
-            rows += _rows_of(agent, app)
-        else:
-            listing = agent.call(ops.PS)
-            for name in (row["name"] for row in listing["deployments"]):
-                rows += _if_available(name, partial(_rows_of, agent, name))
-            if missing := len(listing.get("withheld", ())) + len(listing.get("unanswered", ())):
-                print_stderr(
-                    f"warning: cannot list the grants for {counted(missing, 'other application')}; see 'gary ps'"
-                )
+            return rows + _rows_of(agent, app)
+        listing = agent.call(ops.PS)
+        for name in (row["name"] for row in listing["deployments"]):
+            rows += _if_available(name, partial(_rows_of, agent, name))
+    if missing := len(listing.get("withheld", ())) + len(listing.get("unanswered", ())):
+        print_stderr(f"warning: cannot list the grants for {counted(missing, 'other application')}; see 'gary ps'")
+    return rows
+
+
+def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
+    rows = _all_rows(agent, app)
     if as_json:
         print_json({"grants": rows})
         return

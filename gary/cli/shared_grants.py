@@ -10,7 +10,7 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.cli.grants import Terms
-from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.cli.terminal import print_stderr, progress_message
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.client.shared_access import SharedCredential, read_shared_credential
 from gary.core.commands.node_names import listed
@@ -83,13 +83,8 @@ def change_access(agent: Client, app: str, operator: str, terms: Terms, *, as_js
     if revoke and not had_access and all(shared.outcome is Outcome.UNCHANGED for shared in parts):
         message = f"cannot revoke the key {change.key}: it is not authorized for {app!r}, its secrets or its networks"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
-    if as_json:
-        print_json(
-            {**answer, "name": app, "operator": change.key, "granted": not revoke, "shared": list(map(asdict, parts))}
-        )
-    else:
-        print_stdout(terms.outcome(change.key, app, answer))
-        print_stdout(*(f"  {_describe(shared, change)}" for shared in parts))
+    answer |= {"name": app, "operator": change.key, "granted": not revoke, "shared": list(map(asdict, parts))}
+    terms.report(agent, change.key, app, answer, *(f"  {_describe(each, change)}" for each in parts), as_json=as_json)
     if failures:
         raise _incomplete(failures, change)
 
@@ -111,8 +106,11 @@ def _shared_parts(agent: Client, status: Answer, change: _Change) -> list[Shared
         hint = "upgrade them, or run the command without --with-shared for the application and each secret and network"
         raise CommandError(ErrorCode.REFUSED, f"{message}; nothing was changed", hint)
     kinds = _kinds(status)
-    rows = agent.call(ops.PS)["deployments"] if kinds else []
-    others = dict(_statuses(agent, (row for row in rows if row["name"] != status["name"])))
+    rows = agent.call(ops.PS)["deployments"] if kinds or change.terms.revoke else []
+    if change.terms.revoke:
+        kinds |= _granted_kinds(agent, [row for row in rows if row["name"] not in kinds], change.key)
+    applications = (row["name"] for row in rows if not row.get("secret") and not row.get("network"))
+    others = dict(_statuses(agent, (name for name in applications if name != status["name"])))
     parts = []
     for name, kind in kinds.items():
         users = _running_users(name, rows) | {other for other in others if name in _kinds(others[other])}
@@ -128,9 +126,15 @@ def _kinds(status: Answer) -> dict[str, str]:
     return kinds | dict.fromkeys((row["shared"] for row in status.get("networks", ()) if row["shared"]), "network")
 
 
-def _statuses(agent: Client, rows: Iterable[Answer]) -> Iterator[tuple[str, Answer]]:
-    """Yield the name and status of each application in ``rows``. A failure must not block a revocation."""
-    for name in (row["name"] for row in rows if not row.get("secret") and not row.get("network")):
+def _granted_kinds(agent: Client, rows: Sequence[Answer], key: str) -> dict[str, str]:
+    """Return the secrets and networks in ``rows`` that the application may have used: the key has a grant."""
+    kinds = {row["name"]: kind for row in rows for kind in ("secret", "network") if row.get(kind)}
+    return {name: kinds[name] for name, status in _statuses(agent, kinds) if key in status["operators"]}
+
+
+def _statuses(agent: Client, names: Iterable[str]) -> Iterator[tuple[str, Answer]]:
+    """Yield the name and status of each deployment. A failure must not block a revocation."""
+    for name in names:
         try:
             yield name, brief_status(agent, name)
         except CommandError as error:

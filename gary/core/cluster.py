@@ -424,8 +424,8 @@ class Cluster:
         room = self.room(node)
         if room is None:
             return ""
-        if room.policy.forbids(Access.ADDRESSES):
-            return f"the node declines {Access.ADDRESSES}"
+        if room.policy.forbids_address(address):
+            return f"the node declines {Access.ADDRESSES} (the service uses address:{address})"
         return "" if service.address_claim else room.abilities.lack_of_subnet([address]) or ""
 
     def _cannot_hold(self, node: NodeId, service: Service, address: str) -> str:

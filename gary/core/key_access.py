@@ -42,9 +42,13 @@ class KeyAccess:
 
     def all_grants(self, key: bytes, state: State | None) -> Iterable[Grant | ClusterGrant]:
         """Yield the key's grants that are not revoked. They may have expired."""
-        if state is not None and key in state.operators:
+        if state is not None and key in state.operators and key not in self._standing.ledger.banned:
             yield state.operators[key]
         yield from (each for each in self._standing.ledger.operators.get(key, ()) if isinstance(each, ClusterGrant))
+
+    def banned_in(self, state: State) -> list[bytes]:
+        """Return the keys that are revoked everywhere, but that the deployment still lists."""
+        return [key for key in sorted(self._standing.ledger.banned) if key in state.operators]
 
     def has_role(self, key: bytes, role: Role, state: State | None = None) -> bool:
         return (grant := self.grant(key, state)) is not None and grant.role >= role

@@ -357,6 +357,7 @@ class Node:
             message = f"the upgrade to data format {settled} is finished: nodes cannot be downgraded to Gary {older}"
             self.events.tell("upgrade", message)
             self.write_upgrade()
+            self.trust.ledger_sync.erase()
             self.advertising.publish()
             self.evaluate_all()
 
@@ -390,8 +391,10 @@ class Node:
         """End the commands and transfers that are no longer permitted after an expulsion, revocation or expiry."""
         self.commands.running.check()
         self.supply.tickets.check_all()
-        for id in self.deployments:
+        for id, deployment in self.deployments.items():
             self.secrets.look_soon(id)
+            if self.key_access.banned_in(deployment.state):
+                self.evaluate(id)
 
     def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""

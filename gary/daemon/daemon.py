@@ -60,7 +60,7 @@ from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.data import HostData
 from gary.daemon.event_file import EventFile
 from gary.daemon.exit_watch import ExitWatch
-from gary.daemon.host_access import StartGuard, has_gpus, policy_of
+from gary.daemon.host_access import StartGuard, has_gpus, policy_of, ports_of
 from gary.daemon.host_location import locate, wait_for_new_address
 from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
 from gary.daemon.identity_check import IdentityCheck
@@ -140,7 +140,7 @@ class Daemon:
         self._policy = policy_of(config)
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._files = Files(config, self._runtimes, self._policy)
-        self._start_guard = StartGuard(self._policy, self._files.places)
+        self._start_guard = StartGuard(self._policy, self._files.places, ports_of(config))
         self._sockets = HostSockets(config.state_dir / "sockets")
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._inputs = InputQueue(self._loop)

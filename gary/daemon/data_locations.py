@@ -13,19 +13,19 @@ from pathlib import Path
 from posixpath import normpath
 
 from gary.core.deployments.data.missing_mount_directories import excluded_directories
-from gary.core.host.host_policy import HostUse, Policy, host_paths
+from gary.core.host.host_policy import Policy, host_paths
 from gary.core.io.data_requests import DataOwner
-from gary.daemon.host_access import check_links
+from gary.daemon.host_access import check_links, close_applications_directory, volume_objection
 from gary.data import paths
 from gary.data.base import DataKind, DataMount
 from gary.data.errors import DataError
 from gary.mounts.directories import MountDirs
-from gary.runtime.base import VolumeLabels, volume_name
+from gary.runtime.base import VolumeLabels, taken_volume_reason, volume_name
 from gary.runtime.docker_api import is_anonymous
 from gary.runtime.errors import StartRefused
 from gary.runtime.volume_store import EngineStorage
 from gary.spec import Mount, MountType, Service
-from gary.spec.host_data import has_initial_contents
+from gary.spec.host_data import has_initial_contents, is_application_path
 from gary.spec.limits import CREATE_HOST_PATH
 
 _ENGINE_DIRS = ("/var/lib/docker", "/var/lib/containerd", "/var/lib/containers")
@@ -87,30 +87,35 @@ class DataLocator:
             return Path(mount.name).exists()
         anonymous = self.storage.anonymous.get(VolumeLabels(owner.deployment, mount.slot, owner.node), {})
         name = mount.name if mount.kind is DataKind.VOLUME else anonymous.get(mount.name, "")
-        return name in self.storage.volumes and self.volume_path(name, owner.deployment).exists()
+        return (
+            name in self.storage.volumes and self.volume_path(name, owner.deployment, owner.services.values()).exists()
+        )
 
     def source(self, owner: DataOwner, mount: DataMount, volume: str = "") -> Location:
         """Return the location of existing data. ``volume`` is ``FoundData.volume``, if the data was found before."""
         if mount.kind is DataKind.PATH:
-            name, path = "", self.host_path(mount.name, _written_paths(owner))
+            name, path = "", self.host_path(mount.name, owner.application, _written_paths(owner))
         else:
             name = mount.name if mount.kind is DataKind.VOLUME else self._anonymous_volume(owner, mount, volume)
             if name not in self.storage.volumes:
                 raise DataError(f"cannot find {mount}: the engine has no such volume")
-            path = self.volume_path(name, owner.deployment)
+            path = self.volume_path(name, owner.deployment, owner.services.values())
         if (found := paths.status(path)) is None:
             raise DataError(f"cannot find {mount}: {path} does not exist")
         if not stat.S_ISDIR(found.st_mode) and not stat.S_ISREG(found.st_mode):
             raise DataError(f"cannot copy {mount}: it is neither a directory nor a regular file")
         return Location(mount, path, name, stat.S_ISREG(found.st_mode))
 
-    def volume_path(self, name: str, deployment: str) -> Path:
-        """Return the directory that the volume has, or that it will have once it is created."""
+    def volume_path(self, name: str, deployment: str, services: Collection[Service] = ()) -> Path:
+        """Return the directory that the volume has, or that it will have once it is created. ``services`` use it."""
         if (volume := self.storage.volumes.get(name)) is None:
             return self.volumes_dir / name / "_data"
-        is_foreign = volume.deployment != deployment and not is_anonymous(name)
-        if is_foreign and (reason := self._policy.objection(HostUse(resources=(f"volume:{name}",)))):
-            raise DataError(f"cannot use the volume {name}: {reason}")
+        if volume.deployment != deployment and not is_anonymous(name):
+            if reason := volume_objection(self._policy, services, [name]):
+                raise DataError(f"cannot use the volume {name}: {reason}")
+            mounts = (mount for service in services for mount in service.mounts)
+            if volume.is_confined and not any(mount.is_external and mount.external_name == name for mount in mounts):
+                raise DataError(taken_volume_reason(name))
         if not volume.path:
             raise DataError(f"cannot use the volume {name}: it has a volume driver or driver options")
         path = _real(Path(volume.path).parent) / Path(volume.path).name
@@ -118,12 +123,14 @@ class DataLocator:
             raise DataError(f"cannot use the volume {name}: {path} is a symbolic link")
         return path
 
-    def host_path(self, name: str, written: Collection[str] = ()) -> Path:
+    def host_path(self, name: str, application: str = "", written: Collection[str] = ()) -> Path:
         """Resolve and check a host path, which need not exist. Containers can also write to the ``written`` paths."""
         writable = [source for mount, source in self._mounts if mount.is_writable]
         path = paths.resolve(name, [*writable, *map(_real, written)])
         try:
-            check_links(self._policy, Service("", mounts=(Mount(MountType.BIND, str(path), "/"),)))
+            check_links(self._policy, Service("", mounts=(Mount(MountType.BIND, str(path), "/"),)), None, application)
+            if is_application_path(name):
+                close_applications_directory()
         except StartRefused as error:
             raise DataError(f"cannot use {name}: {error.detail}") from error
         for directory, user in self._reserved.items():

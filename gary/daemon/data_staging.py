@@ -26,7 +26,7 @@ from gary.data.errors import DataError
 from gary.data.staging import Copy, CopyRecords, Stage, mount_key, short_hash
 from gary.data.usage import Usage, have_same_contents, measure
 from gary.printable import printable
-from gary.runtime.base import VolumeLabels, volume_name
+from gary.runtime.base import VolumeLabels, volume_name, with_confined_label
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType
 
@@ -208,7 +208,7 @@ class Staging:
             path = (
                 locator.volume_path(stage.volume, copy.deployment)
                 if stage.volume
-                else locator.host_path(stage.mount.name)
+                else locator.host_path(stage.mount.name, copy.application)
             )
             if path != stage.destination:
                 raise DataError(f"{stage.mount} led to {stage.destination} when the copy began, and now to {path}")
@@ -288,7 +288,7 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     suffix = f"{_BEFORE}{time.strftime('%Y%m%d')}-{name[-6:]}"
     written, is_former = _written_as(owner, found), mount in request.former
     if mount.kind is DataKind.PATH:
-        path = locator.host_path(mount.name)
+        path = locator.host_path(mount.name, owner.application)
         if disk_roots.is_root(path) and not found.is_file:
             return Stage(mount, path / name, path, str(disk_roots.new_aside(path)), False, is_former)
         parent = next(parent for parent in path.parents if paths.status(parent) is not None)
@@ -304,7 +304,7 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     # Docker takes every directory among its volumes for a volume when it starts, so stage beside them if possible.
     volumes = locator.volumes_dir
     parent = volumes.parent if _can_rename(volumes.parent, volumes) else volumes
-    path = locator.volume_path(volume, owner.deployment)
+    path = locator.volume_path(volume, owner.deployment, owner.services.values())
     return Stage(mount, parent / name, path, aside, False, is_former, volume, normpath(written.target), written.labels)
 
 
@@ -324,8 +324,8 @@ def _written_as(owner: DataOwner, found: FoundData) -> Mount:
             DataKind.VOLUME: volume_name(owner.application, written),
             DataKind.ANONYMOUS: normpath(written.target),
         }
-        if names[mount.kind] == mount.name:
-            return written
+        if service is not None and names[mount.kind] == mount.name:
+            return with_confined_label(owner.application, service, written)
     return Mount(MountType.VOLUME, "", mount.name)
 
 

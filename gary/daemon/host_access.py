@@ -5,18 +5,29 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from gary.config import LISTED_MAX, AgentConfig
-from gary.core.host.host_policy import Access, HostUse, Policy, declined_kinds, host_paths, normalised
+from gary.config import LISTED_MAX, AgentConfig, content_ports, with_bind
+from gary.core.host.host_policy import (
+    ALL,
+    Access,
+    HostUse,
+    Policy,
+    agent_ports,
+    declined_kinds,
+    host_paths,
+    normalised,
+    published_ports,
+)
 from gary.daemon import engine_sockets
 from gary.mounts.directories import MountDirs
-from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_name
+from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_names
 from gary.runtime.errors import StartRefused
-from gary.spec import MountType, Service
+from gary.spec import Service
+from gary.spec.host_data import APPLICATIONS_DIRECTORY, application_directory, is_application_path, is_within
 
 _GPU_HOOK = "nvidia-container-runtime-hook"
 """Docker supports GPUs if it finds this program, but its API does not report whether it did."""
@@ -45,17 +56,45 @@ def has_gpus(config: AgentConfig) -> bool | None:
     return True if config.gpus is None and is_local and shutil.which(_GPU_HOOK) else config.gpus
 
 
-def check_links(policy: Policy, service: Service, own: MountDirs | None = None) -> None:
+def ports_of(config: AgentConfig) -> set[tuple[int, str]]:
+    """Return the ports and protocols on which the agent listens."""
+    config = with_bind(config)
+    return agent_ports(config.bind, content_ports(config)[0], config.network_port)
+
+
+async def check_paths(policy: Policy, application: str, service: Service, own: MountDirs | None = None) -> None:
+    """Prepare for the bind mounts of a container, and raise ``StartRefused`` if ``check_links`` refuses one."""
+    if (strictest := Policy((ALL,)) if service.is_confined else policy).declines:
+        await asyncio.to_thread(check_links, strictest, service, own, application)
+    if any(map(is_application_path, host_paths(service))):
+        await asyncio.to_thread(close_applications_directory)
+
+
+def close_applications_directory() -> None:
+    """Keep the host's users from running a setuid program that a container has written. Raises ``StartRefused``."""
+    try:
+        Path(APPLICATIONS_DIRECTORY).mkdir(0o700, exist_ok=True)
+        Path(APPLICATIONS_DIRECTORY).chmod(0o700)
+    except OSError as error:
+        hint = "run the agent as root, or give that directory to its user"
+        raise StartRefused(f"cannot create {APPLICATIONS_DIRECTORY}: {error.strerror}; {hint}") from error
+
+
+def check_links(policy: Policy, service: Service, own: MountDirs | None = None, application: str = "") -> None:
     """Raise ``StartRefused`` if a bind mount of ``service`` resolves to a path that ``policy`` forbids.
 
-    Paths in the agent's ``own`` directories are exempt, unless a symbolic link leads into or out of them.
+    Paths in the agent's ``own`` directories are exempt, unless a symbolic link leads into or out of them. So are those
+    that stay in the directory of ``application``.
     """
+    home = os.path.realpath(application_directory(application)) if application else ""
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
     sockets: set[tuple[int, int]] | None = None
     for path in host_paths(service):
         # After a symbolic link, the kernel resolves ".." differently from an engine that normalizes the path first.
         targets = (os.path.realpath(path), os.path.realpath(normalised(path)))
         if own is not None and targets == (path, path) and own.holds(path):
+            continue
+        if home and all(is_within(target, home) for target in targets):
             continue
         if policy.forbids(Access.ENGINE_SOCKET):
             sockets = _sockets_and_parents(policy) if sockets is None else sockets
@@ -88,9 +127,10 @@ def _file_ids(paths: Sequence[Path]) -> set[tuple[int, int]]:
 class StartGuard:
     """Checks each container against the policy and the host's current state, just before it is created or started."""
 
-    def __init__(self, policy: Policy, own: MountDirs) -> None:
+    def __init__(self, policy: Policy, own: MountDirs, ports: Collection[tuple[int, str]] = ()) -> None:
         self._policy = policy
         self._own = own
+        self._ports = ports
         self._starting: list[StartRequest] = []
 
     @asynccontextmanager
@@ -99,12 +139,16 @@ class StartGuard:
 
         Create the container inside the context. Until it ends, no other application may create the same volumes.
         """
-        if self._policy.declines:
-            await asyncio.to_thread(check_links, self._policy, request.service, self._own)
+        service = request.service
+        await check_paths(self._policy, request.application, service, self._own)
+        for port, protocol in published_ports(service, self._ports if service.is_confined else ()):
+            raise StartRefused(f"a key with the role deploy cannot publish port {port}/{protocol}, which Gary uses")
         earlier = list(self._starting)
         self._starting.append(request)
         try:
-            if self._policy.forbids(Access.FOREIGN_RESOURCES) and isinstance(runtime, VolumeRuntime):
+            if (self._policy.forbids(Access.FOREIGN_RESOURCES) or service.is_confined) and isinstance(
+                runtime, VolumeRuntime
+            ):
                 await self._check_volumes(runtime, request, earlier)
             yield
         finally:
@@ -119,11 +163,18 @@ class StartGuard:
         owners = {name: other.labels.deployment for other in reversed(earlier) for name in _volume_names(other)}
         owners |= {volume.name: volume.labels.deployment if volume.labels else "" for volume in await runtime.volumes()}
         own = request.labels.deployment
-        foreign = tuple(f"volume:{name}" for name in names if owners.get(name, own) != own or is_helper_volume(name))
-        if reason := self._policy.objection(HostUse(resources=foreign)):
-            raise StartRefused(f"{reason}: that volume was not created for this application")
+        foreign = [name for name in names if owners.get(name, own) != own or is_helper_volume(name)]
+        if reason := volume_objection(self._policy, [request.service], foreign):
+            raise StartRefused(reason)
+
+
+def volume_objection(policy: Policy, services: Iterable[Service], foreign: Sequence[str]) -> str:
+    """Return why ``services`` may not use the volumes ``foreign``, which are not their application's, or else ""."""
+    if reason := policy.objection(HostUse(resources=tuple(f"volume:{name}" for name in foreign))):
+        return f"{reason}: that volume was not created for this application"
+    refused = (name for each in services if each.is_confined for name in foreign if name not in each.approved_volumes)
+    return next((f"the volume {name} is not this application's, so only an admin can add it" for name in refused), "")
 
 
 def _volume_names(request: StartRequest) -> list[str]:
-    volumes = (mount for mount in request.service.mounts if mount.type is MountType.VOLUME)
-    return [name for mount in volumes if (name := volume_name(request.application, mount))]
+    return volume_names(request.application, request.service)

@@ -16,7 +16,7 @@ from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, 
 from gary.core.host.host_policy import Policy
 from gary.core.io.io_requests import IoFailure
 from gary.core.path_search import HIDDEN, Search
-from gary.daemon.host_access import check_links
+from gary.daemon.host_access import check_paths
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
 from gary.mounts.retention import retained_fingerprints
@@ -106,8 +106,7 @@ class Files:
                 if service.files:
                     raise MountError(NO_FILES)
                 return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
-            if self._policy.declines:
-                await asyncio.to_thread(check_links, self._policy, service)
+            await check_paths(self._policy, request.application, service)
             live = await live_paths(request.replicated) if live_paths and request.replicated else None
             mounts = await asyncio.to_thread(
                 self._host.prepare, deployment, fingerprint, service, request.seedable, request.creatable, live

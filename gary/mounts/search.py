@@ -11,11 +11,11 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from gary.core.host.host_policy import HostUse, Policy
+from gary.core.host.host_policy import HostUse, Policy, is_time_zone_path
 from gary.core.path_search import HIDDEN, NETWORK, PROJECT, HashedPath, Search, SearchShared, salted_hash
 from gary.mounts.content_hashes import SIZE_BYTES_MAX, content_hash_of
 from gary.mounts.network_storage import is_on_network
-from gary.spec.host_data import is_within
+from gary.spec.host_data import is_application_path, is_within
 
 LISTED_MAX = 100_000
 """The maximum number of entries to examine in each parent directory of the path."""
@@ -66,6 +66,8 @@ def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
 
 
 def _is_declined(policy: Policy, path: str) -> bool:
+    if is_application_path(path) or is_time_zone_path(path):
+        return False
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
     return bool(
         policy.objection(HostUse(paths=(path,))) or resolved.objection(HostUse(paths=(os.path.realpath(path),)))

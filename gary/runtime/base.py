@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
@@ -22,9 +22,11 @@ from gary.data.snapshots import ReplicatedMounts
 from gary.frozen_text import HEALTH_CHECK_FAILED
 from gary.runtime.errors import RegistryTrouble as RegistryTrouble
 from gary.runtime.errors import UnknownRuntime
-from gary.spec import Mount, Service
+from gary.spec import Mount, MountType, Service
 
 ENTRY_POINT_GROUP = "gary.runtimes"
+LABEL_CONFINED = "gary.confined"
+"""Another application gets a volume with this label only as an external one. The key could read what it writes."""
 HELPER_VOLUME_PREFIX = "gary.replicated."
 NO_FILES = "cannot mount secrets or configs: the container engine is on another machine; run the agent on that machine"
 
@@ -180,6 +182,25 @@ def volume_name(application: str, mount: Mount) -> str:
     if mount.external_name or not mount.source:
         return mount.external_name
     return f"{application}_{mount.source}"
+
+
+def volume_names(application: str, service: Service) -> list[str]:
+    """Return the names that the service's named volumes have on the host."""
+    volumes = (mount for mount in service.mounts if mount.type is MountType.VOLUME)
+    return [name for mount in volumes if (name := volume_name(application, mount))]
+
+
+def with_confined_label(application: str, service: Service, mount: Mount) -> Mount:
+    """Return ``mount`` with ``LABEL_CONFINED`` if a key with the role ``deploy`` has chosen the name of its volume."""
+    is_chosen = service.is_confined and volume_name(application, mount) not in ("", *service.approved_volumes)
+    return replace(mount, labels=(*mount.labels, (LABEL_CONFINED, "true"))) if is_chosen else mount
+
+
+def taken_volume_reason(name: str) -> str:
+    return (
+        f"the volume {name} belongs to another application, for which a key with the role deploy created it; give this "
+        "volume another name"
+    )
 
 
 @dataclass(frozen=True, slots=True)

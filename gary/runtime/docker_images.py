@@ -210,7 +210,7 @@ class DockerImages:
         if not exportable_id and image.pin.origin is Origin.PUBLIC:
             exportable_id = inspected["Id"]  # A public image can still run, and other nodes can pull it themselves.
         if exportable_id != inspected["Id"] and is_ours and not self._is_shared(inspected):
-            for name in (source, *{image_identity.own_name(image)}.intersection(image_identity.tags_in(inspected))):
+            for name in (source, *{*image_identity.own_names(image)}.intersection(image_identity.tags_in(inspected))):
                 await self._remove(name)
         if not exportable_id:
             raise ImageMissing(image.name, _INCOMPLETE.format(source=source))
@@ -234,7 +234,7 @@ class DockerImages:
             raise ImageMissing(name, error.detail) from None
 
     async def _add_own_tag(self, source: str, image: Image) -> None:
-        await self._tag(source, image_identity.own_name(image))
+        await self._tag(source, image_identity.pulled_name(image))
 
     async def _tag(self, source: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
@@ -250,11 +250,14 @@ class DockerImages:
         id, tags, name = (
             found.inspected["Id"],
             image_identity.tags_in(found.inspected),
-            image_identity.held_name(image, holder),
+            image_identity.held_names(image, holder)[0],
         )
         # Do not tag an untagged image that the user refers to by id: removing Gary's tag would delete it.
         is_nameless = not tags and id.removeprefix("sha256:").startswith(image.name.removeprefix("sha256:"))
-        if name in tags or image_identity.own_name(image) in tags or is_nameless:
+        if (
+            not {*image_identity.held_names(image, holder), *image_identity.own_names(image)}.isdisjoint(tags)
+            or is_nameless
+        ):
             return str(id)
         async with self._hold_lock:
             try:
@@ -276,7 +279,7 @@ class DockerImages:
 
     async def release(self, needed: Collection[Image], holder: str) -> None:
         names, prefix = (
-            {image_identity.held_name(image, holder) for image in needed},
+            {name for image in needed for name in image_identity.held_names(image, holder)},
             f"{image_identity.HELD_PREFIX}{holder}/",
         )
         async with self._hold_lock:
@@ -286,7 +289,7 @@ class DockerImages:
                         await self._remove(tag)
 
     async def keep(self, needed: Collection[Image]) -> None:
-        names = {image_identity.own_name(image) for image in needed}
+        names = {name for image in needed for name in image_identity.own_names(image)}
         listed = await self._request("GET", "images/json")
         spare = [entry for entry in listed if (own := image_identity.gary_tags_in(entry)) and names.isdisjoint(own)]
         if not spare:

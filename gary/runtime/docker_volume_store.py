@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from gary.data.errors import DataError
-from gary.runtime.base import VolumeLabels
+from gary.runtime.base import LABEL_CONFINED, VolumeLabels
 from gary.runtime.docker_api import LABEL_DEPLOYMENT, is_anonymous, summary_of
 from gary.runtime.docker_connection import Connection
 from gary.runtime.docker_volumes import Entry, owner_of, reusable_volumes, volume_labels
@@ -159,8 +159,8 @@ def _hold_settings(volume: str) -> dict[str, object]:
 def _stored(volume: Entry) -> StoredVolume:
     options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
     is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
-    deployment = (volume.get("Labels") or {}).get(LABEL_DEPLOYMENT) or ""
-    return StoredVolume(str(volume["Mountpoint"]) if is_plain else "", str(deployment), _bound_path(volume))
+    labels, path = volume.get("Labels") or {}, str(volume["Mountpoint"]) if is_plain else ""
+    return StoredVolume(path, str(labels.get(LABEL_DEPLOYMENT) or ""), _bound_path(volume), LABEL_CONFINED in labels)
 
 
 def _owner_offset(info: Entry) -> int | None:

@@ -12,7 +12,18 @@ from dataclasses import dataclass, replace
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.runtime.base import ContainerState, Labels, StartRequest, Volume, VolumeLabels, is_helper_volume, volume_name
+from gary.runtime.base import (
+    LABEL_CONFINED,
+    ContainerState,
+    Labels,
+    StartRequest,
+    Volume,
+    VolumeLabels,
+    is_helper_volume,
+    taken_volume_reason,
+    volume_name,
+    with_confined_label,
+)
 from gary.runtime.docker_api import (
     LABEL_DEPLOYMENT,
     LABEL_NODE,
@@ -98,6 +109,8 @@ def plan_volumes(
     """
     present = {str(volume["Name"]) for volume in volumes}
     kept = reusable_volumes(request.labels.of_volumes, volumes, containers, left)
+    confined = (volume for volume in volumes if LABEL_CONFINED in (volume.get("Labels") or {}))
+    taken = {each["Name"] for each in confined if each["Labels"].get(LABEL_DEPLOYMENT) != request.labels.deployment}
     provided, missing = [], []
     for mount in mounts:
         if mount.type is not MountType.VOLUME:
@@ -109,9 +122,12 @@ def plan_volumes(
             if mount.is_external:
                 raise VolumeMissing(name)
             driver = {"Driver": mount.driver or "local", "DriverOpts": dict(mount.options)} if has_driver else {}
-            labels = volume_labels(request.labels.of_volumes, request.application, mount)
+            labelled = with_confined_label(request.application, request.service, mount)
+            labels = volume_labels(request.labels.of_volumes, request.application, labelled)
             missing.append({"Name": name, "Labels": {} if is_helper_volume(name) else labels, **driver})
             present.add(name)
+        elif name in taken and not mount.is_external:
+            raise StartRefused(taken_volume_reason(name))
         elif has_driver and any(entry["Name"] == name and not _has_same_driver(entry, mount) for entry in volumes):
             raise StartRefused(
                 f"the volume {name} already exists with another driver or other options; match them in the Compose "

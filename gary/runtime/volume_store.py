@@ -15,12 +15,13 @@ class StoredVolume:
     """A volume's directory on the host, and the deployment that Gary created it for, if any.
 
     ``path`` is empty if the volume has a driver or driver options. Its directory is then empty while it is not mounted.
-    ``bound_path`` is the host directory behind a volume with ``o: bind``.
+    ``bound_path`` is the host directory behind a volume with ``o: bind``. ``is_confined``: it has ``LABEL_CONFINED``.
     """
 
     path: str
     deployment: str = ""
     bound_path: str = ""
+    is_confined: bool = False
 
 
 @dataclass(frozen=True, slots=True)

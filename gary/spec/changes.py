@@ -128,7 +128,16 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
     """Return the fields of a spec or service to compare, by name. Fields from a newer Gary version stay as packed
     bytes.
     """
-    excluded = ("name", "services", "unread", "edition", "new_directories", "restore")
+    excluded = (
+        "name",
+        "services",
+        "unread",
+        "edition",
+        "new_directories",
+        "restore",
+        "is_confined",
+        "approved_volumes",
+    )
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
     return read | dict(value.unread)
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from gary.formats import (
     BACKUPS,
+    CONFINEMENT,
     DATA_SELECTION,
     FIRST,
     FLOATING_ADDRESSES,
@@ -88,6 +89,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "floating_addresses": (FLOATING_ADDRESSES, "x-gary.address"),
     "address_claim": (FLOATING_ADDRESSES, "x-gary.claim"),
     "group": (NAMED_GROUPS, "x-gary.group"),
+    "is_confined": (CONFINEMENT, "is_confined"),
+    "approved_volumes": (CONFINEMENT, "approved_volumes"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Iterator
 from dataclasses import replace
@@ -17,6 +18,9 @@ _SYSTEM_PATH: Final = re.compile(
 
 _DEVICE_OR_SOCKET: Final = re.compile(r"/(?:proc|sys|dev)(?:/|$)|.*\.sock(?:et)?$")
 
+APPLICATIONS_DIRECTORY: Final = "/var/lib/gary-apps"
+"""Each application may mount the entries of its own directory in this one, whatever a host declines."""
+
 FILE: Final = "file:"
 TREE: Final = "tree:"
 """A content hash is one of these two prefixes followed by a hash, or else ``EMPTY`` or ``UNKNOWN``."""
@@ -29,6 +33,15 @@ UNKNOWN: Final = "unknown"
 def host_sources(service: Service) -> set[str]:
     """Return the host paths that the service bind-mounts, except relative bind mounts, which a deploy uploads."""
     return {mount.source for mount in service.mounts if mount.type is MountType.BIND and not mount.beside}
+
+
+def application_directory(application: str) -> str:
+    return f"{APPLICATIONS_DIRECTORY}/{application}"
+
+
+def is_application_path(path: str) -> bool:
+    """Whether ``path`` is an entry of some application's directory. A container could replace a deeper one."""
+    return posixpath.normpath(path) == path and posixpath.dirname(posixpath.dirname(path)) == APPLICATIONS_DIRECTORY
 
 
 def belongs_to_system(mount: Mount) -> bool:

@@ -360,6 +360,8 @@ class Service:
     - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
     - ``include_data``, ``exclude_data``: the targets of mounts that do, or do not, hold the service's data, whatever
       their source suggests. Targets stay the same when a deploy relocates a relative bind mount.
+    - ``is_confined``: a key with the role ``deploy`` chose the mounts or ports, so every host treats the service as if
+      it declined all host access. ``approved_volumes`` are exempt, because an admin has deployed them.
     """
 
     name: str
@@ -459,6 +461,8 @@ class Service:
     floating_addresses: tuple[str, ...] = ()
     address_claim: str = ""
     group: str = ""
+    is_confined: bool = False
+    approved_volumes: tuple[str, ...] = ()
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

@@ -136,7 +136,7 @@ def _selection_faults(service: Service, spec: Spec) -> Iterator[Fault]:
 def _why_not_included(service: Service, mount: Mount) -> str:
     if mount.target in service.exclude_data or source_of(mount) in service.same_everywhere:
         return "it is also in exclude_data or same_everywhere"
-    if not host_path_of(mount) or (mount.read_only and mount.beside):
+    if not host_path_of(mount) or (mount.read_only and (mount.beside or mount.payload)):
         return "it is a volume or a read-only upload, not a path of the host"
     is_special = mount.source == "/" or belongs_to_system(replace(mount, read_only=False))
     return "it is a socket, a device or the root directory" if is_special else ""

@@ -84,6 +84,7 @@ class SqliteStorage:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._path = directory / FILE_NAME
+        self._has_deleted = False
         try:
             make_private(directory)
             try:
@@ -122,8 +123,13 @@ class SqliteStorage:
     def write(self, writes: Sequence[Write]) -> None:
         with self._transaction(end="COMMIT"):
             for write in writes:
-                _execute(self._connection, write)
+                self._has_deleted |= _execute(self._connection, write)
         self._is_prepared = True
+        if self._has_deleted:
+            # Deleted rows may be secrets, and the WAL has earlier versions of their pages. The next write tries again.
+            with contextlib.suppress(sqlite3.OperationalError):
+                self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+                self._has_deleted = False
 
     @contextlib.contextmanager
     def _transaction(self, end: str) -> Iterator[None]:
@@ -158,12 +164,13 @@ def make_private(directory: Path) -> None:
     flush(directory.parent)
 
 
-def _execute(connection: sqlite3.Connection, write: Write) -> None:
+def _execute(connection: sqlite3.Connection, write: Write) -> bool:
+    """Return whether the write has deleted anything."""
     match write:
         case PutRecord(table, key, value):
             _put(connection, table.value, key, value)
         case DeleteRecord(table, key):
-            connection.execute("DELETE FROM record WHERE kind = ? AND key = ?", (table.value, key))
+            return _delete(connection, "record WHERE kind = ? AND key = ?", table.value, key)
         case AppendChanges(deployment, changes):
             checksum = _checksum("change", deployment)
             connection.executemany(
@@ -171,16 +178,22 @@ def _execute(connection: sqlite3.Connection, write: Write) -> None:
                 [(deployment, change, checksum) for change in changes],
             )
         case PutSnapshot(deployment, snapshot):
-            _execute(connection, DropDocument(deployment))
+            has_deleted = _execute(connection, DropDocument(deployment))
             row = (deployment, snapshot, _checksum("snapshot", deployment))
             connection.execute("INSERT INTO snapshot (deployment, content, checksum) VALUES (?, ?, ?)", row)
+            return has_deleted
         case DropDocument(deployment):
-            connection.execute("DELETE FROM change WHERE deployment = ?", (deployment,))
-            connection.execute("DELETE FROM snapshot WHERE deployment = ?", (deployment,))
+            had_changes = _delete(connection, "change WHERE deployment = ?", deployment)
+            return _delete(connection, "snapshot WHERE deployment = ?", deployment) or had_changes
         case Need(format):
             _need(connection, format)
         case _:
             assert_never(write)
+    return False
+
+
+def _delete(connection: sqlite3.Connection, rows: str, *values: str) -> bool:
+    return connection.execute(f"DELETE FROM {rows}", values).rowcount > 0
 
 
 def _put(connection: sqlite3.Connection, kind: str, key: str, value: bytes) -> None:
@@ -223,6 +236,7 @@ def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
         connection.execute("PRAGMA locking_mode = EXCLUSIVE")
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA secure_delete = ON")
         connection.execute("PRAGMA journal_size_limit = 4194304")
         connection.execute("PRAGMA cache_size = -256")  # In KiB. The agent reads the file only when it starts.
         # With these settings, a transaction needs no disk space before it commits.

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable, Mapping
 from posixpath import normpath
@@ -54,32 +55,47 @@ def variant_of(image: Image) -> Variant:
 
 
 def own_name(image: Image) -> str:
-    """Return the tag that Gary gives an image it pulls or loads: ``gary.local/web:1.2-amd64-0123456789abcdef``.
+    """Return the tag that Gary gives an image it loads: ``gary.local/web:1.2-amd64-0123456789abcdef``.
 
-    The tag of a public image is the same whether or not its image ID is known.
+    A client states both the digest and the ID of a pin, and only one of them is verified at a time. So the tag of a pin
+    with both depends on both. Otherwise an upload could pass for the image that has its digest.
     """
+    return _tag(image, _suffixes(image)[0])
+
+
+def pulled_name(image: Image) -> str:
+    """Return the tag that Gary gives an image it has pulled by digest. It does not depend on the image's ID."""
+    return _tag(image, _suffixes(image)[-1])
+
+
+def own_names(image: Image) -> list[str]:
+    return [_tag(image, suffix) for suffix in _suffixes(image)]
+
+
+def _tag(image: Image, suffix: str) -> str:
     repository = repository_of(image.name)
     tag = re.sub(r"^\W+|[^\w.-]", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
     parts = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
-    return f"{OWN_PREFIX}{'-'.join(parts) or 'image'}:{tag[:80] or 'latest'}{_tag_suffix(image)}"
+    return f"{OWN_PREFIX}{'-'.join(parts) or 'image'}:{tag[:80] or 'latest'}{suffix}"
 
 
-def _tag_suffix(image: Image) -> str:
-    architecture = "".join(image.platform.split("/")[1:])[:24]
-    return f"-{architecture}-{_short_digest(image.pin.digest or variant_of(image).id)}"
+def _suffixes(image: Image) -> tuple[str, ...]:
+    architecture, digest, id = "".join(image.platform.split("/")[1:])[:24], image.pin.digest, variant_of(image).id
+    both = [hashlib.sha256(f"{digest} {id}".encode()).hexdigest()] if digest and id else []
+    return tuple(f"-{architecture}-{_short_digest(each)}" for each in (*both, digest or id))
 
 
-def held_name(image: Image, holder: str) -> str:
-    """Return the tag that protects a user's image: ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``.
+def held_names(image: Image, holder: str) -> list[str]:
+    """Return the tags that protect a user's image: ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``.
 
-    ``holder`` distinguishes agents that share an engine.
+    Gary adds the first one, and Gary 0.15 the last. ``holder`` distinguishes agents that share an engine.
     """
-    return f"{HELD_PREFIX}{holder}/{own_name(image).removeprefix(OWN_PREFIX)}"
+    return [f"{HELD_PREFIX}{holder}/{name.removeprefix(OWN_PREFIX)}" for name in own_names(image)]
 
 
 def is_tagged_as(image: Image, described: Mapping[str, Any]) -> bool:
     """Whether the engine's image ``described`` has a ``gary.local/`` tag for ``image``, under any image name."""
-    return any(tag.startswith(OWN_PREFIX) and tag.endswith(_tag_suffix(image)) for tag in tags_in(described))
+    return any(tag.startswith(OWN_PREFIX) and tag.endswith(_suffixes(image)) for tag in tags_in(described))
 
 
 def tags_in(described: Mapping[str, Any]) -> list[str]:
@@ -112,7 +128,7 @@ def names_of(image: Image) -> list[str]:
 
     The first is the tag from the Compose file, which may refer to a different image in that engine.
     """
-    names = (image.name, own_name(image), name_at_registry(image), variant_of(image).id)
+    names = (image.name, *reversed(own_names(image)), name_at_registry(image), variant_of(image).id)
     return [name for name in dict.fromkeys(names) if name]
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import time
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,7 +12,8 @@ import pytest
 from tests.engines.applications import SLEEP
 from tests.engines.engines import image_archive, tar_of
 from tests.engines.hosts import Cluster, Host, in_parallel
-from tests.engines.networked import Inside, service
+from tests.engines.networked import Inside, anywhere, service
+from tests.engines.requirement import require_btrfs
 
 pytestmark = pytest.mark.engine
 
@@ -58,6 +62,46 @@ def test_an_application_from_another_node_reads_nothing_of_others_on_a_host_that
     assert sorted(each.slot for each in strict.engine.containers(running=False)) == ["db/1", "plain/1"]
     everything = "cat /proc/[0-9]*/cmdline; grep -rs value /run /data /tmp /etc /dev/shm; true"
     assert PLANTED not in Inside(strict, "plain/1").run("sh", "-c", everything)
+
+
+def test_a_relative_mount_fails_over_and_is_restored_on_hosts_that_decline_all(hosts: Cluster, tmp_path: Path) -> None:
+    require_btrfs()
+    with ExitStack() as stack:
+        for host in hosts.hosts[:3]:
+            (own := tmp_path / host.name).mkdir()
+            stack.enter_context(host.having(own, Path("/var/lib")))
+        three = hosts.start_agents(3, arguments=("--decline", "all", "--bind-dir", "/var/lib/backups"))
+        db = anywhere(*SLEEP) | {"volumes": ["./data:/data", "/etc/localtime:/etc/localtime:ro"]}
+        db["x-gary"] = {"replicate": True, "partition": "failover"}
+        backup = {"backup": {"repository": "/var/lib/backups/shop", "secret": "backup"}}
+        secrets = {"backup": {"file": "backup.env"}}
+        file = hosts.write({"name": "shop", "services": {"db": db}, "secrets": secrets, "x-gary": backup})
+        file.with_name("backup.env").write_text("RESTIC_PASSWORD=x\n")
+        file.with_name("data").mkdir()
+        (file.with_name("data") / "page").write_text("uploaded\n")
+        three[0].agent.gary("deploy", str(file))
+
+        def run(script: str) -> str:
+            return three[0].agent.run("exec", "shop/db", "--", "sh", "-c", script).output
+
+        (home,) = (host for host in three if host.running())
+        three.remove(home)
+        run("echo written >> /data/page; sync")
+        written_at = time.monotonic()
+
+        def is_copied() -> bool:
+            (group,) = three[0].agent.gary("status", "shop")["replication"]
+            ages = [copy["age_s"] for copy in group["copies"]]
+            return len(ages) == 2 and all(age is not None and age < time.monotonic() - written_at - 1 for age in ages)
+
+        hosts.eventually(is_copied, SETTLED_WITHIN_S, "the write is copied")
+        home.power_off()
+        hosts.eventually(lambda: run("cat /data/page") == "uploaded\nwritten\n", SETTLED_WITHIN_S, "it has failed over")
+        three[0].agent.gary("backup", "shop")
+        run("rm /data/page")
+        three[0].agent.gary("restore", "shop", "--yes")
+        assert run("cat /data/page") == "uploaded\nwritten\n"
+        hosts.reset()
 
 
 def victim(host: Host, secret: str) -> dict[str, Any]:

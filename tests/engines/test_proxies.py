@@ -1,4 +1,7 @@
-"""The guide to HTTPS with real Traefik, Pebble, nginx and Prometheus. h1 to h3 are the cluster, and h4 the internet."""
+"""The guide to HTTPS with real Traefik, Pebble, nginx and Prometheus. h1 to h3 are the cluster, and h4 the internet.
+
+The hosts decline all host access.
+"""
 
 from __future__ import annotations
 
@@ -92,7 +95,9 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     if engines.is_used:
         engines.reset()
     engines.is_used = True
-    hosts, client = engines.start_agents(3), engines.hosts[3]
+    policy = ["--decline", "all", "--allow-resource", f"address:{ADDRESS}", "--bind-dir", str(tools)]
+    policy += ["--bind-dir", str(tmp_path_factory.getbasetemp())]  # It has Pebble's certificate.
+    hosts, client = engines.start_agents(3, arguments=policy), engines.hosts[3]
     load_nginx(hosts, directory)
     with acme_server(engines, client, ADDRESS, directory) as acme:
         edge = guide_files()["edge"]

@@ -14,6 +14,7 @@ import pytest
 
 from tests.engines.engines import IMAGE
 from tests.engines.namespaces import address
+from tests.engines.networked import anywhere
 from tests.engines.releases import PRESENT
 from tests.engines.sshd import GUEST, ssh_user
 from tests.engines.test_ssh import PATIENCE_S, Scene
@@ -79,6 +80,7 @@ def test_a_job_deploys_with_a_limited_key_until_that_is_revoked(scene):
             build = {"network": "none", "dockerfile_inline": f"FROM {IMAGE}\nRUN echo {version} > /page"}
             web = {"build": build, "command": ["sleep", "100000"], "stop_signal": "KILL", "secrets": ["token"], **more}
             file = {"name": "shop", "services": {"web": web}, "secrets": {"token": {"external": True}}}
+            file["volumes"] = {"db_data": {}, "invoices": {}}
             (own / "compose.yaml").write_text(json.dumps(file))
 
         write("one")
@@ -98,6 +100,21 @@ def test_a_job_deploys_with_a_limited_key_until_that_is_revoked(scene):
         assert (done := run_job()).returncode == 0, done
         assert scene.succeeds("exec", "shop/web", "cat", "/page", "/run/secrets/token", **job) == "two\nhidden"
         assert scene.succeeds("run", "shop/web", "cat", "/page", **job) == "two\n"
+        planted = anywhere("sh", "-c", "echo planted > /data/x; exec sleep 100000") | {"volumes": ["invoices:/data"]}
+        volumes = {"invoices": {"name": "shop_invoices"}}
+        billing = {"name": "billing", "services": {"db": planted | {"deploy": {"mode": "global"}}}, "volumes": volumes}
+        scene.cluster.deploy(scene.first, billing)
+        write("two", volumes=["db_data:/data"])
+        assert (done := run_job()).returncode == 0, done
+        write("two", volumes=["invoices:/data"])
+        assert shell(scene, "gary deploy --detach", project, **job).returncode == 0
+        scene.cluster.eventually(
+            lambda: "is not this application's" in " ".join(scene.gary("status", "shop", **job).output.split()),
+            PATIENCE_S,
+            "the host refuses the volume",
+        )
+        write("two", volumes=["db_data:/data"])
+        assert (done := run_job()).returncode == 0, done
         write("three", volumes=["/:/host"])
         assert "would have host access (the service mounts /)" in run_job().stderr
     assert scene.gary("secret", "set", "token", stdin="other", **job).exit_code == 5

@@ -132,6 +132,21 @@ def test_an_uninstalled_host_hands_over_its_replicas(scene):
     assert laptop.gary("context ls")["contexts"][0]["hosts"] == ["ssh://admin@node-2", "ssh://root@node-3"]
 
 
+def test_declining_stops_at_a_service_with_host_access_and_then_reaches_all_hosts(scene):
+    hosts, laptop, setup = scene
+    assert "/web: it is a plain process" in laptop.run(f"{setup} --decline all --yes", exit_code=1)
+    assert "declines" not in hosts[1].run("cat /etc/gary/gary.toml")
+    (name,) = (row["name"] for row in laptop.gary("ps")["deployments"])
+    laptop.run(f"gary remove {name}")
+    laptop.run(f"{setup} --decline all --bind-dir /srv --yes")
+    alive = [node for node in laptop.gary("nodes")["nodes"] if node["status"] == "alive"]
+    assert [("all" in node["declines"], node["bind_dirs"], node["labels"]) for node in alive] == [
+        (True, ["/srv"], {"zone": "a"})
+    ] * 2
+    (added,) = laptop.gary("setup root@fd00::1 --dry-run")["hosts"]
+    assert "decline all host access except /srv" in added["steps"]
+
+
 def test_an_upgrade_stops_at_the_first_problem_and_does_not_continue_unasked(scene):
     (_, second, third), laptop, setup = scene
     module = "/usr/lib/gary/lib/*/site-packages/gary/__init__.py"

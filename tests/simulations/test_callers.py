@@ -24,13 +24,13 @@ _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
 _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
 _CLUSTER_ADMIN = (
-    f"{_CLUSTER} {_NOTIFY} backups deploy events export_data grant_cluster read_backup resolve restore trust"
+    f"{_CLUSTER} {_NOTIFY} backups deploy events export_data grant_cluster read_backup resolve restore trust revoke_key"
 )
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats lock_repository_creation order search_paths search_project share_notices version
-    export_left_data report_left_data
+    check_grant export_left_data report_left_data
 """
 PERMITTED = {
     "socket": f"""
@@ -60,6 +60,8 @@ ROLES = [str(role) for role in Role]
 AFTER_0_14 = {
     *_NOTIFY.split(),
     "check_addresses",
+    "check_grant",
+    "revoke_key",
     "end_run",
     "export_ca",
     "export_data",

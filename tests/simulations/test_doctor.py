@@ -19,7 +19,7 @@ from tests.simulations.support import SEEDS, app, cluster_of, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 CHECKS = (
-    *("disk", "privacy", "clock", "versions", "upgrade", "certificate", "roots", "expulsions"),
+    *("disk", "privacy", "host access", "clock", "versions", "upgrade", "certificate", "roots", "expulsions"),
     *("address", "members", "capacity", "health"),
 )
 

@@ -126,8 +126,8 @@ def test_a_viewer_sees_no_value_of_the_environment_and_no_secret_of_the_document
         ({"cap_add": ("BPF",)}, "capability:BPF"),
         ({"runtime": RuntimeName.ANY, "command": ("id",)}, "plain process"),
         ({"mounts": (Mount(MountType.VOLUME, "", "/d", external_name="blog_db"),)}, "volume:blog_db"),
-        ({"mounts": (Mount(MountType.VOLUME, "d", "/d", external_name="blog_db"),)}, "another application"),
-        ({"mounts": (Mount(MountType.VOLUME, "admin_db", "/d"),)}, "another application"),
+        ({"mounts": (Mount(MountType.VOLUME, "d", "/d", external_name="blog_db"),)}, "'name' of a volume"),
+        ({"docker_socket": "/run/docker.sock"}, "x-gary.docker_socket"),
         ({"mounts": (Mount(MountType.VOLUME, "d", "/d", options=(("device", "/"), ("o", "bind"))),)}, "mounts /"),
         ({"image": "blog-web"}, "only a host can have it"),
     ],
@@ -141,7 +141,7 @@ def test_a_deployer_gains_no_access_by_a_file_or_by_run(service, reason):
     assert scene.state.spec == scene.spec
 
 
-def test_a_deployer_keeps_but_does_not_choose_a_backup_repository_or_an_ambiguous_volume():
+def test_a_deployer_keeps_but_does_not_choose_a_backup_repository():
     scene = Scene()
     scene.grant("deploy")
     backup = Backup("/srv/backups", secret_file("backup", value=b"RESTIC_PASSWORD=x\n"))

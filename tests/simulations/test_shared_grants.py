@@ -148,3 +148,24 @@ def test_a_derived_verification_secret_is_not_accepted_for_the_deploy_of_an_appl
     scene.gary(f"gary grant blog {own.derived('blog')}")
     with pytest.raises(CommandError, match="does not know the verification secret"):
         scene.newcomer.call(ops.DEPLOY, spec=to_json(BLOG))
+
+
+def test_a_revocation_covers_what_the_application_has_dropped(scene: Scene) -> None:
+    scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
+    scene.cluster.answer(scene.member, "deploy", {"spec": to_json(app(1, resilience=1))})
+    scene.gary(f"gary grant shop {KEY} --revoke --with-shared")
+    assert scene.access() == set()
+
+
+def test_a_narrow_revocation_lists_what_remains_and_the_command_that_ends_it(scene: Scene) -> None:
+    scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
+    scene.gary(f"gary grant --cluster {scene.cluster.operator(scene.member, NEWCOMER).credential('')} --role admin")
+    *lines, last = scene.gary(f"gary grant --cluster {KEY} --revoke").stdout.splitlines()
+    assert lines == [
+        f"revoked the grant of {KEY} for the cluster",
+        "the key still has these grants:",
+        *(f"  {name}: admin" for name in ("proxy", DOCUMENT, "shop")),
+    ]
+    assert "revoked everywhere" in scene.gary(last.partition(": ")[2]).stdout
+    assert scene.access() == set()
+    assert KEY not in scene.gary("gary grant --list --json").stdout

@@ -38,13 +38,15 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
         try:
             answer = agent.call(ops.DOCTOR)
         except AgentUnreachable as error:
+            answer = {}
             findings = examine(_facts_without_agent(error, os.environ) if agent.is_local else _remote_facts(error))
         else:
             findings = [*examine(_facts_with_agent(agent.address)), *map(finding_from, rows_of(answer, "findings"))]
             findings += application_findings(answer.get("other_deployments", ()))
     verdict = worst(finding.verdict for finding in findings)
     if as_json:
-        print_json({"verdict": verdict.value, "findings": [finding.to_json() for finding in findings]})
+        rows = [finding.to_json() for finding in findings]
+        print_json({"verdict": verdict.value, "findings": rows, "host_access": answer.get("host_access")})
     else:
         from gary.cli.output.doctor import findings_table
 

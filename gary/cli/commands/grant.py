@@ -10,7 +10,7 @@ from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_result, progress_message
+from gary.cli.terminal import progress_message
 from gary.roles import Role
 
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     "gary grant --cluster 5f1c…:03be… --role view",
     "gary grant --list",
     "gary grant shop 5f1c… --revoke",
+    "gary grant --everywhere 5f1c… --revoke",
 )
 def grant(
     context: typer.Context,
@@ -55,8 +56,8 @@ def grant(
         typer.Option(
             "--with-shared",
             help=(
-                "Include the external secrets and shared networks that the application uses now. With --revoke, the "
-                "key keeps those that another of its applications uses."
+                "Include the external secrets and shared networks that the application uses now. With --revoke, also "
+                "those that it used earlier, except those that another of the key's applications uses."
             ),
         ),
     ] = False,
@@ -68,6 +69,13 @@ def grant(
                 "Give the credential from 'gary key --cluster' a role for all applications. Without --role, the key "
                 "may only run 'gary drain', 'gary expel' and 'gary rotate'."
             ),
+        ),
+    ] = None,
+    everywhere: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KEY",
+            help="With --revoke: end all access of this key, for ever. Use it for a key that was lost or stolen.",
         ),
     ] = None,
     as_json: AsJson = False,
@@ -93,6 +101,11 @@ def grant(
     terms = grants.Terms(role, None if expires is None else parse_duration_s(expires), revoke)
     if terms.expires_s == 0:
         raise BadInput(f"invalid duration {expires!r}: must be more than 0", hint="to end access now, use --revoke")
+    if everywhere is not None:
+        if not revoke or app or as_list or with_shared or cluster is not None:
+            raise BadInput("--everywhere takes only a key and --revoke: gary grant --everywhere KEY --revoke")
+        grants.revoke_everywhere(client(context), without_seed(everywhere), as_json=as_json)
+        return
     if as_list:
         if operator or revoke or with_shared or cluster is not None:
             raise BadInput("--list takes at most an application: gary grant [APP] --list")
@@ -113,7 +126,7 @@ def grant(
     else:
         raise BadInput("an application and a key are required: gary grant APP KEY")
     key = str(answer.get("operator") or answer.get("admitted"))
-    print_result(answer, terms.outcome(key, subject, answer), as_json=as_json)
+    terms.report(client(context), key, subject, answer, as_json=as_json)
 
 
 def _change_cluster(agent: Client, operator: str, terms: "Terms") -> Answer:

@@ -94,7 +94,7 @@ def remove(
 ) -> None:
     """Stop sending to a receiver.
 
-    The URL stays on the nodes' disks. If it must become useless, revoke it at the service too.
+    Each node erases the URL when it learns of this. If the URL has leaked, revoke it at the service too.
     """
     with progress_message("removing the receiver"):
         answer = client(context).call(ops.REMOVE_RECEIVER, name=_valid(name))

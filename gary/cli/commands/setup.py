@@ -1,14 +1,18 @@
 """``gary setup`` and ``gary uninstall``: install, upgrade and remove Gary on hosts, over ssh."""
 
+import os
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import CHOICE, AsJson, Yes
 from gary.cli.subcommands import subcommand
+
+if TYPE_CHECKING:
+    from gary.core.host.host_policy import Policy
 
 Hosts = Annotated[
     list[str] | None,
@@ -33,6 +37,7 @@ ContextName = Annotated[
     "gary setup admin@node-4 --dry-run",
     "gary setup root@test-1 --context staging",
     "gary setup --upgrade",
+    "gary setup --decline all --bind-dir /srv/media",
 )
 def setup(
     context: typer.Context,
@@ -73,6 +78,28 @@ def setup(
             help="Install this package from 'make package'. Default: each host builds its own, with files from PyPI.",
         ),
     ] = None,
+    decline: Annotated[
+        str | None,
+        typer.Option(
+            metavar="all",
+            help=(
+                "Make the hosts refuse services with host access, so that root on one host is not root on the others. "
+                "Hosts that you add later do the same."
+            ),
+        ),
+    ] = None,
+    bind_dirs: Annotated[
+        list[str] | None,
+        typer.Option("--bind-dir", metavar="DIR", help="With --decline: allow bind mounts in DIR; repeatable."),
+    ] = None,
+    allowed_resources: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--allow-resource",
+            metavar="TYPE:NAME",
+            help="With --decline: allow this, such as address:192.0.2.10 or volume:media; repeatable.",
+        ),
+    ] = None,
     dry_run: DryRun = False,
     yes: Yes = False,
     as_json: AsJson = False,
@@ -96,8 +123,27 @@ def setup(
         network = None if subnet is None else ip_network(subnet, strict=False)
     except ValueError as error:
         raise BadInput(f"invalid subnet {subnet!r}: expected one such as 10.0.0.0/24") from error
+    policy = _policy(decline, bind_dirs or [], allowed_resources or [])
     with Session(context.meta[CHOICE], name, hosts or [], is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
-        set_up(run, Wishes(network, upgrade, force, timeout_s, package))
+        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy))
+
+
+def _policy(decline: str | None, bind_dirs: list[str], allowed_resources: list[str]) -> "Policy":
+    from gary.config import resolve
+    from gary.core.host.host_policy import ALL, Policy
+
+    if decline not in (None, ALL):
+        raise BadInput(f"invalid --decline {decline!r}: expected all", hint="set single kinds in /etc/gary/gary.toml")
+    if decline is None and (bind_dirs or allowed_resources):
+        raise BadInput("--bind-dir and --allow-resource need --decline all")
+    flags = {
+        "config": os.devnull,
+        "state_dir": "/var/lib/gary",
+        "bind_dirs": bind_dirs,
+        "allowed_resources": allowed_resources,
+    }
+    config = resolve(flags, {})
+    return Policy((ALL,), config.bind_dirs, (), config.allowed_resources) if decline else Policy()
 
 
 @subcommand("gary uninstall root@node-3", "gary uninstall --context staging")

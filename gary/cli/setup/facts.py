@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
+from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import split_address
 from gary.text_files import TextFileError
@@ -56,6 +57,7 @@ class HostFacts:
     - ``fixed_ip``: the address in the settings, if there is one.
     - ``ips``: the host's addresses with their devices, except for loopback, link-local and temporary ones.
     - ``ports``: those that other nodes must reach, starting with the advertised one.
+    - ``settings``: the text of ``/etc/gary/gary.toml``. ``policy`` is what that declines and allows.
     """
 
     name: str
@@ -76,6 +78,8 @@ class HostFacts:
     taken_ports: frozenset[Port] = frozenset()
     socket_group: str = ""
     groups: frozenset[str] = frozenset()
+    settings: str = ""
+    policy: Policy = field(default_factory=Policy)
 
     @property
     def lacks_socket_access(self) -> bool:
@@ -136,7 +140,15 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         taken_ports=frozenset(map(_listening_port, found["listening"].splitlines())),
         socket_group=found["socket_group"],
         groups=frozenset(found["groups"].split()),
+        settings=found["settings"].removeprefix("\ufeff"),
+        policy=Policy(
+            **{key: _listed(settings.get(key, ())) for key in ("declines", "bind_dirs", "allowed_resources")}
+        ),
     )
+
+
+def _listed(value: Any) -> tuple[str, ...]:
+    return tuple(filter(None, map(str.strip, value.split(",") if isinstance(value, str) else value)))
 
 
 def _agent(

@@ -108,12 +108,11 @@ install_the_package() {
     rm -r $work
 }
 
-# The line comes first, where it belongs to no table.
-set_the_address() {
+write_the_settings() {
     mkdir -p /etc/gary
     touch /etc/gary/gary.toml
     cp -p /etc/gary/gary.toml /etc/gary/gary.toml.new
-    { echo "advertise = \"$1\""; sed '1s/^\xef\xbb\xbf//' /etc/gary/gary.toml; } >/etc/gary/gary.toml.new
+    printf '%s\n' "$1" >/etc/gary/gary.toml.new
     sync /etc/gary/gary.toml.new
     mv /etc/gary/gary.toml.new /etc/gary/gary.toml
     if systemctl is-active --quiet gary; then systemctl restart gary; fi

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Final
 
 from gary import __version__
 from gary.cli.setup.facts import HostFacts
+from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
 
 _OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}
@@ -26,6 +27,7 @@ class Wishes:
     accepts_problems: bool = False
     timeout_s: int = 120
     package: Path | None = None
+    policy: Policy = field(default_factory=Policy)
 
 
 @dataclass(frozen=True, slots=True)

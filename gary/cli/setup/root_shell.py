@@ -22,6 +22,9 @@ _SSH_FAILED: Final = 255
 _BEGIN: Final = "gary-output-begins"
 """Precedes a script's output, because the user's shell may print something when it starts."""
 _ERROR_LINES_MAX: Final = 8
+_INPUT: Final = "gary-input-begins"
+_SKIP_PASSWORD: Final = f"""sh -c 'while read -r line; do [ "$line" = {_INPUT} ] && exec "$@"; done; exit 1' sh """
+"""``sudo`` reads the password only if it needs one. Otherwise the command would get it as its first line of input."""
 
 
 class RootShell:
@@ -85,6 +88,7 @@ class RootShell:
                 password = ask_password(f"[sudo] password for {self.user} on {self.address.name}: ")
                 self._password = password.encode(errors="surrogateescape") + b"\n"
                 if not (refusal := self._sudo_refusal()):
+                    self._sudo, self._password = self._sudo + _SKIP_PASSWORD, self._password + f"{_INPUT}\n".encode()
                     break
         if refusal:
             hint = "log in as root or as a user who may use sudo; Gary asks for sudo's password only at a terminal"

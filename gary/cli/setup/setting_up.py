@@ -15,16 +15,19 @@ from gary.cli.agent_choice import options_for_context
 from gary.cli.exit_codes import FAILED, BadInput, LongError
 from gary.cli.key_file import default_key_file, load_key
 from gary.cli.remote.client import RemoteClient
-from gary.cli.setup.facts import split_facts
+from gary.cli.setup.facts import HostFacts, split_facts
 from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
 from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
+from gary.cli.setup.policy import describe, policies, refusals, settings_of
 from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
+from gary.cli.setup.settings_file import with_settings
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
 from gary.core.commands.node_names import counted
+from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import join_address
 from gary.shell_commands import shell_command
@@ -44,6 +47,7 @@ def set_up(session: Session, wishes: Wishes) -> None:
         *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
+    setup.check_policies()
     if not session.agree(rows, notes):
         return
     with Steps() as steps:
@@ -79,6 +83,37 @@ class _Setup:
             for host in facts
             if not is_fixed(host, routes[host.name]) and self._ips[host.name] != default_ip(routes[host.name])
         }
+        self._policies = policies(facts, wishes.policy)
+        self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
+
+    def _changed_settings(self, host: HostFacts) -> str:
+        values: dict[str, str | Sequence[str]] = {**settings_of(self._policies.get(host.name, Policy()))}
+        if host.name in self._advertised:
+            values["advertise"] = self._advertised[host.name]
+        try:
+            return with_settings(host.settings, values) if values else ""
+        except ValueError as error:
+            message = f"cannot change /etc/gary/gary.toml on {host.name}: {error}"
+            raise CommandError(ErrorCode.REFUSED, message, "remove that setting, and run the command again") from error
+
+    def check_policies(self) -> None:
+        """Raise if a host would refuse something that its applications use now. Nothing has been changed yet."""
+        in_use = [h for h in self.chosen if h.name in self._policies and h.facts.agent and h.facts.agent.deployments]
+        with progress_message("checking what the applications need"):
+            answers = on_each(in_use, lambda host: host.shell.gary("doctor").get("host_access"))
+        refused: set[str] = set()
+        for host, needs in zip(in_use, answers, strict=True):
+            if needs is None:
+                hint = "first upgrade it with --upgrade alone, and check that its engine works with 'gary doctor'"
+                raise CommandError(ErrorCode.REFUSED, f"cannot tell what the applications on {host.name} need", hint)
+            refused.update(refusals(self._policies[host.name], needs))
+        if refused:
+            raise LongError(
+                "cannot decline host access: the hosts would refuse these; nothing was changed",
+                *(f"  {line}" for line in sorted(refused)),
+                "  Allow a path with --bind-dir DIR, and what a service uses with --allow-resource TYPE:NAME.",
+                "  Change or remove the services that need more.",
+            )
 
     def _plan(self) -> Mapping[str, HostPlan]:
         return plan([host.facts for host in self._hosts], self._wishes)
@@ -92,6 +127,7 @@ class _Setup:
                 "ip": self._ips[host.name],
                 "steps": [
                     *(["advertise this address in /etc/gary/gary.toml"] if host.name in self._advertised else []),
+                    *([describe(self._policies[host.name])] if host.name in self._policies else []),
                     *self._plans[host.name].steps(),
                 ],
             }
@@ -108,8 +144,6 @@ class _Setup:
                     host.shell.run("install_python", python if self._wishes.package else f"{python}-venv")
 
         def install_gary(host: Host) -> None:
-            if host.name in self._advertised:
-                host.shell.run("set_the_address", self._advertised[host.name])
             if self._plans[host.name].installs_docker:
                 with steps.step(host.name, "installing Docker"):
                     host.shell.run("install_docker")
@@ -124,6 +158,12 @@ class _Setup:
         if len(self._hosts) > 1:
             with steps.step("all hosts", "testing the ports"):
                 check_ports(self._hosts, self._ips)
+        # This restarts a running agent, so it is done on one host at a time.
+        for host in (host for host in self.chosen if host.name in self._settings):
+            with steps.step(host.name, "changing the settings"):
+                host.shell.run("write_the_settings", self._settings[host.name].rstrip())
+            if host.facts.agent is not None:
+                self._start(host, steps)
         on_each(self.chosen, install_gary)
         # The agents start together. Otherwise an early one with a copy of some data would take over from a late one.
         on_each([host for host in self.chosen if host not in self.upgraded], lambda host: self._start(host, steps))

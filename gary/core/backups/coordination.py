@@ -36,7 +36,8 @@ from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
 from gary.spec.codec import part_from_json
 from gary.spec.readers import list_of
 from gary.spec.repositories import Backend
-from gary.transfer.base import Content, Source
+from gary.transfer.base import Content, Image, Source
+from gary.transfer.image_identity import variant_of
 
 DURATION_S_MAX = 24 * 3600.0
 """A dump or a backend that hangs must not prevent all later backups."""
@@ -44,8 +45,12 @@ _ONE_DIRECTORY = "a directory repository must be on storage that all hosts with 
 
 
 def saved_contents(spec: Spec) -> tuple[Content, ...]:
-    """Return the images and uploaded files that a new cluster could not get from a public registry."""
-    return tuple(dict.fromkeys(contents_in(item for item in artifacts_of(spec) if item.origin is not Origin.PUBLIC)))
+    """Return the images and uploaded files that a new cluster could not get from a public registry.
+
+    An image without an ID cannot be verified, so a forged backup could pass it off as any other.
+    """
+    contents = contents_in(item for item in artifacts_of(spec) if item.origin is not Origin.PUBLIC)
+    return tuple(dict.fromkeys(each for each in contents if not isinstance(each, Image) or variant_of(each).id))
 
 
 class BackupRun:

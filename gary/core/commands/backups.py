@@ -20,9 +20,8 @@ from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
 from gary.core.commands.command import Command, Json, deployment_name, failing_as
-from gary.core.commands.confinement import check_restore
 from gary.core.commands.deployment_lookup import command_recipients, to_deploy
-from gary.core.commands.deployments import check_name_available, deploy, parse_spec
+from gary.core.commands.deployments import check_name_available, deploy, parse_spec, permitted
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
@@ -127,7 +126,7 @@ class Repositories:
         _check_reachable(here, spec.backup, deployment)
         if deployment is not None:
             check_name_available(deployment, spec, command)
-            check_restore(here, deployment.state, spec)
+            await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
         with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:
             stored = {snapshot.id for snapshot in await here.tasks.io(ListSnapshots(access))}
             if not stored.issuperset(part.snapshot for part in spec.restore.parts):

@@ -13,18 +13,16 @@ from gary import operations as ops
 from gary import spec as specs
 from gary.core.commands import networks, restored_specs, updates
 from gary.core.commands.command import Command, Json, save
-from gary.core.commands.confinement import check_change
 from gary.core.commands.deploy import deploy_replication, deploy_warnings
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
 from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
+from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.mounts.carry_over import (
-    former_sources,
     only_read_volumes,
     services_with_new_data,
     with_host_paths,
-    with_sources,
     writable_relative_mounts,
 )
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
@@ -163,9 +161,9 @@ async def _plan_mounts(
     id, spec = here.enrolment.id_of(given.name), given
     state = State() if deployment is None else deployment.state
     spec = restored_specs.with_unfinished_restore(state, spec)
+    spec = with_planned_sources(here, command, state, spec)
     if deployment is not None:
         check_name_available(deployment, spec, command)
-        spec = with_sources(spec, former_sources(state, spec), state.spec)
         spec = with_host_paths(state, spec, partial(_with_carried_over, here, state))
     is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= NEW_DIRECTORIES_SINCE
     absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
@@ -377,8 +375,7 @@ async def _create(
     take_over: TakeOverPlan | None,
 ) -> Json:
     """Create a new deployment, with this node as its first member."""
-    now = here.clock.now
-    check_change(command, State(), spec)
+    now, spec = here.clock.now, await permitted(here, command, None, spec)
     _check_downgrade_possible(here, spec, formats.FIRST, command)
     planned = _planned(here, id, None, spec)
     planned["warnings"] = _warnings(here, spec, None, command, seeding)
@@ -519,10 +516,10 @@ async def _write(
     plan: Json | None = None,
 ) -> Json:
     """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
+    spec = await permitted(here, command, deployment, spec)
     state, now = deployment.state, here.clock.now
     assert state.spec is not None
     assert state.effective is not None
-    check_change(command, state, spec)
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec = without_used_directories(state, spec)
     is_new = _differs(state.spec, spec) or state.is_failing
@@ -565,6 +562,18 @@ async def _write(
     change = deployment.write(draft, now)
     here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
     return await _when_durable(here, deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command)
+
+
+async def permitted(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
+    """Return ``spec`` as the sender of ``command`` may deploy or run it. Raises ``CommandError``."""
+    if not (command.operator or command.is_confined or command.operation is ops.RESTORE):
+        return spec
+    from gary.core.commands import confinement, shared_grants
+
+    spec = confinement.confined(here, command, State() if deployment is None else deployment.state, spec)
+    if deployment is not None and command.operator:  # A key that creates an application has a grant for the cluster.
+        await shared_grants.check_added(here, command, deployment, spec)
+    return spec
 
 
 def _check_downgrade_possible(here: CommandedNode, spec: Spec, format: int, command: Command) -> None:

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gary.core.commands.command import Command
-from gary.core.commands.deployments import VERSION_SIZE_BYTES, parse_spec
-from gary.core.commands.mounts.carry_over import former_sources, with_sources
+from gary.core.commands.deployments import VERSION_SIZE_BYTES, parse_spec, permitted
+from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled
@@ -35,15 +35,21 @@ class OneOffRequest:
     node: NodeId
 
 
-def read_request(here: CommandedNode, command: Command, deployment: Deployment) -> OneOffRequest:
+async def read_request(here: CommandedNode, command: Command, deployment: Deployment) -> OneOffRequest:
     """Raises ``CommandError``, with the code ``NOT_FOUND`` if the service is unknown."""
     check_is_application(deployment)
     check_not_expelled(here)
-    state, view, name = deployment.state, deployment.view(), command["service"]
+    state, name = deployment.state, command["service"]
     spec, networks = state.spec, tuple[Network, ...]()
     if spec is not None and command["spec"] is not None:
         given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
-        spec, networks = with_sources(given, former_sources(state, given), spec), given.networks
+        given, networks = with_planned_sources(here, command, state, given), given.networks
+        # The file's other services are not used, so they need no permission.
+        others = (each for each in spec.services if each.name != name and given.service(name))
+        services = (*others, *filter(None, [given.service(name)]))
+        whole = replace(spec, services=services, networks=networks, unread=given.unread)
+        spec = await permitted(here, command, deployment, whole) if services else given
+    state, view = deployment.state, deployment.view()
     if spec is None or (service := spec.service(name)) is None:
         message, hint = f"no such service {name!r} in {state.name}", f"its services are {listed(list(state.services))}"
         raise CommandError(ErrorCode.NOT_FOUND, message, hint)

@@ -67,7 +67,7 @@ class OneOffs:
 
     async def route(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
         """Pass ``run`` or ``resolve_run`` on to the node that must run the container."""
-        node, responder = read_request(here, command, deployment).node, command.responder
+        node, responder = (await read_request(here, command, deployment)).node, command.responder
         name = here.cluster.display_name(node)
         if (profile := here.cluster.profile(node)) is not None:
             check_has_streams(profile.version, f"{name}, which must run the container,")
@@ -93,7 +93,7 @@ class OneOffs:
         command.responder.item({})
         if command["spec"] is not None:
             command = await with_external_secrets(here, command, parse_spec(command, deployment))
-        request = read_request(here, command, deployment)
+        request = await read_request(here, command, deployment)
         if reason := _obstacle(here, deployment, request):
             message = f"cannot run {request.service.name} now: {reason}"
             raise CommandError(ErrorCode.CONFLICT, message, "nothing has run; try again later")
@@ -178,6 +178,8 @@ class _Session:
                     return
                 if here.deployments.get(self.deployment.id) is not self.deployment:
                     run.set(OneOffStage.ENDED, "its node is no longer a member of the application")
+                elif (key := self.owner.operator) and not here.key_access.may_deploy(key, self.deployment.state):
+                    run.set(OneOffStage.ENDED, f"the key {key.hex()}, which started it, has lost access")
             self.tell(f"the one-off container has failed: {run.reason}")
         finally:
             if self.run.stage is OneOffStage.RUNNING and not self.is_finished:

@@ -17,7 +17,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.tasks import Future, wait_for
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key
-from gary.core.trust.ledger_entries import ClusterGrant, OperatorAdmission, Revocation, grant_id
+from gary.core.trust.ledger_entries import ClusterGrant, OperatorAdmission, Revocation, ban_id, grant_id
 from gary.core.trust.ledger_sync import require_room
 from gary.errors import CommandError, ErrorCode
 from gary.roles import Role
@@ -41,6 +41,7 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
     instances = {instance for instance, known in state.grants if known == key} - state.removed
     if is_granted:
         credential, (role, expires_s) = parse_credential(command), _terms(here, command, state)
+        _check_not_banned(here, key)
         _check_grant_limits(deployment, key)
         for instance in sorted({*instances, state.effective.instance}):
             draft.grant(instance, key, credential.watchword, role, expires_s)
@@ -68,6 +69,7 @@ async def admit(here: CommandedNode, command: Command) -> Json:
     """Let a key manage the nodes, for ever. That gives it no access to applications."""
     require_ca_key(here)
     key, at_s = _key(command["key"]), int(here.clock.wall_s())
+    _check_not_banned(here, key)
     if not here.key_access.manages_nodes(command.operator):
         _check_own_grant_lasts(here, command, None, 0)
     if not here.key_access.manages_nodes(key):
@@ -80,10 +82,7 @@ async def admit(here: CommandedNode, command: Command) -> Json:
 
 async def grant_cluster(here: CommandedNode, command: Command) -> Json:
     """Replace all of a key's grants for the cluster by one with a role, or with ``revoke`` by none."""
-    require_ca_key(here)
-    if here.upgrade.settled <= formats.FIRST:
-        message = "cannot change access to the cluster: the upgrade from Gary 0.1 is not finished"
-        raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then run 'gary upgrade --finish'")
+    _check_may_sign(here)
     key, at_s = _key(command["operator"]), int(here.clock.wall_s())
     earlier = here.standing.ledger.operators.get(key, ())
     answer: Json = {"operator": key.hex(), "granted": not command["revoke"]}
@@ -92,6 +91,7 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
         statements.append(Revocation(key, tuple(map(grant_id, earlier)), here.node, at_s))
     if not command["revoke"]:
         watchword, (role, expires_s) = parse_credential(command).watchword, _terms(here, command, None)
+        _check_not_banned(here, key)
         nonce = here.random_bytes(_NONCE_SIZE_BYTES)
         statements.append(ClusterGrant(key, watchword, role, expires_s, here.node, at_s, nonce))
         answer |= {"role": str(role), "expires_at": expires_s or None}
@@ -108,6 +108,35 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
     command.responder.has_acted = True
     await wait_for(here.trust.ledger_sync.publish, signed)
     return answer
+
+
+async def revoke_key(here: CommandedNode, command: Command) -> Json:
+    """End all of a key's access for ever, also to deployments that this node does not know."""
+    _check_may_sign(here)
+    key, ledger, cluster = _key(command["operator"]), here.standing.ledger, here.cluster
+    if key == command.operator:
+        hint = "use another admin's key, or run the command on a node"
+        raise CommandError(ErrorCode.REFUSED, "cannot revoke a key everywhere with that key itself", hint)
+    if key not in ledger.banned:
+        ids, command.responder.has_acted = (*map(grant_id, ledger.operators.get(key, ())), ban_id(key)), True
+        await wait_for(here.trust.ledger_sync.state, Revocation(key, ids, here.node, int(here.clock.wall_s())))
+    nodes = (*cluster.alive, *cluster.away())
+    older = sorted(cluster.display_name(node) for node in nodes if 0 < cluster.reads(node) < formats.CONFINEMENT)
+    warning = f"the key keeps its grants for deployments that are only on {listed(older)}, until Gary is upgraded there"
+    return {"operator": key.hex(), "granted": False, "warnings": [warning] if older else []}
+
+
+def _check_may_sign(here: CommandedNode) -> None:
+    require_ca_key(here)
+    if here.upgrade.settled <= formats.FIRST:
+        message = "cannot change access to the cluster: the upgrade from Gary 0.1 is not finished"
+        raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then run 'gary upgrade --finish'")
+
+
+def _check_not_banned(here: CommandedNode, key: bytes) -> None:
+    if key in here.standing.ledger.banned:
+        hint = "its owner needs a new key: move their operator.key away, and run 'gary key' again"
+        raise CommandError(ErrorCode.REFUSED, f"cannot grant the key {key.hex()}: it was revoked everywhere", hint)
 
 
 def _terms(here: CommandedNode, command: Command, state: State | None) -> tuple[Role, int]:

@@ -144,6 +144,7 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     seedable: frozenset[str] = frozenset()
     creatable: tuple[tuple[str, str], ...] = ()
     replicated: StartRequest | None = None
+    application: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -112,7 +112,9 @@ class MountPreparer:
         self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
         replicated = None if request.replicated is None else replace(request, service=to_prepare)
-        question = PrepareMounts(labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new, replicated)
+        question = PrepareMounts(
+            labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new, replicated, request.application
+        )
         here.questions.ask(question, prepared, ended)
 
     def _creatable(self, state: State, request: StartRequest) -> tuple[tuple[str, str], ...]:

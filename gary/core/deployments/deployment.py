@@ -304,6 +304,16 @@ class Deployment:
         self._evaluate_at = self._paused_until
         self._set_alarm(self._evaluate_at, now)
 
+    def _revoke_banned_keys(self, now: float) -> None:
+        """Record the revocation in the document too, for older members, and so that the key's proofs end."""
+        state = self.state
+        if (banned := self._node.key_access.banned_in(state)) and not self._node.is_expelled:
+            draft = self.document.draft()
+            for (instance, key), grant in state.grants.items():
+                if key in banned and grant.is_granted:
+                    draft.revoke(instance, key, grant.role)
+            self.replication.write(draft, now)
+
     def evaluate(self, now: float) -> None:
         """Reconcile the deployment: read its whole state again, and do all the work that is due."""
         if self._is_dropped:
@@ -321,6 +331,7 @@ class Deployment:
                 self._drop_document()
         elif state.spec is not None:
             self._retained_data.hand_over(now)
+            self._revoke_banned_keys(now)
             self._deploys.apply_pending(now)
             self._deploys.roll_back(now)
             self._deploys.propagate_secrets(now, wake_up)

@@ -26,6 +26,7 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import IoFailure, IoRequests
+from gary.core.key_access import KeyAccess
 from gary.core.messaging.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.stored.enrolment import Enrolment
@@ -247,6 +248,7 @@ class MemberNode(Protocol):
     enrolment: Enrolment
     upgrade: Upgrade
     retained_data: RetainedData
+    key_access: KeyAccess
 
     @property
     def idle_factor(self) -> float:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from gary.core.host.capabilities import GPU_RUNTIMES
+from gary.host_and_port import split_address
 from gary.spec import Mount, MountType, Service
 from gary.spec.floating_addresses import needs_local_replica
-from gary.spec.host_data import is_within
+from gary.spec.host_data import is_application_path, is_within
 
 ALL = "all"
 """In ``Policy.declines``: every kind of access, including the kinds that only a later Gary knows."""
@@ -33,6 +34,7 @@ _CONTAINER_CAPABILITIES = frozenset(
     }
 )
 """Docker's default Linux capabilities, and those that give access to nothing outside the container's namespaces."""
+_TIME_ZONE_PATHS = ("/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo")
 _PLAIN_RUNTIMES = ("", "runc", "crun")
 _LOCAL_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")
 _LOCAL_LOG_OPTIONS = frozenset(
@@ -73,7 +75,7 @@ class Policy:
     - ``declines``: ``ALL``, values of ``Access``, or values from a newer Gary.
     - ``bind_dirs``: directories in which bind mounts are still allowed.
     - ``sockets``: the paths of the engine's sockets, if access to them is denied.
-    - ``allowed_resources``: foreign resources that are still allowed, each as ``TYPE:NAME``.
+    - ``allowed_resources``: foreign resources and floating addresses that are still allowed, each as ``TYPE:NAME``.
     """
 
     declines: tuple[str, ...] = ()
@@ -83,6 +85,9 @@ class Policy:
 
     def forbids(self, access: Access) -> bool:
         return ALL in self.declines or access in self.declines
+
+    def forbids_address(self, address: str) -> bool:
+        return self.forbids(Access.ADDRESSES) and f"address:{address}" not in self.allowed_resources
 
     def objection(self, use: HostUse, *, is_process: bool = False) -> str | None:
         """Return why the policy forbids a service that needs the host access ``use``, or None if it is allowed."""
@@ -99,7 +104,8 @@ class Policy:
 
     def needs(self, use: HostUse) -> Iterator[tuple[Access, str]]:
         """Yield each kind of access that ``use`` needs beyond the policy's exceptions, with its cause."""
-        yield from use.access
+        allowed = {(Access.ADDRESSES, f"the service uses {resource}") for resource in self.allowed_resources}
+        yield from (each for each in use.access if each not in allowed)
         for path in use.paths:
             if any(is_within(socket, path) for socket in self.sockets):
                 yield Access.ENGINE_SOCKET, f"the service mounts {path}"
@@ -121,12 +127,39 @@ def declined_kinds(given: Collection[str]) -> tuple[str, ...]:
 
 
 def host_use(service: Service) -> HostUse:
-    return HostUse(tuple(_access(service)), tuple(map(normalised, host_paths(service))), tuple(_resources(service)))
+    """Paths in the directories of applications are left out. The host checks that they are in the right one."""
+    paths = (normalised(path) for path in host_paths(service) if not is_application_path(path))
+    return HostUse(tuple(_access(service)), tuple(paths), tuple(_resources(service)))
 
 
 def host_paths(service: Service) -> list[str]:
-    """Return the host paths that ``service`` mounts, without normalising them."""
-    return [path for mount in service.mounts if (path := _host_path(mount))]
+    """Return the host paths that ``service`` mounts, without normalising them.
+
+    A restore or a failover writes to a mount in ``include_data``, even if the service only reads it.
+    """
+    mounts = (replace(m, read_only=False) if m.target in service.include_data else m for m in service.mounts)
+    return [path for mount in mounts if (path := _host_path(mount))]
+
+
+def is_time_zone_path(path: str) -> bool:
+    return normalised(path) == path and any(is_within(path, known) for known in _TIME_ZONE_PATHS)
+
+
+def agent_ports(address: str, content_port: int | None = None, tunnel_port: int = 0) -> set[tuple[int, str]]:
+    """Return the ports and protocols of the agent at ``address``. Without ``content_port``, assume the default."""
+    port = split_address(address)[1]
+    tcp = (port, port + 1, port + 2 if content_port is None else content_port)
+    return {*((number, "tcp") for number in tcp), (tunnel_port, "udp")}
+
+
+def published_ports(service: Service, among: Collection[tuple[int, str]]) -> set[tuple[int, str]]:
+    """Return the host ports in ``among`` that ``service`` publishes, or that the engine may choose for it."""
+    found = set()
+    for port in (*service.ports, *service.expose, *service.ingress):
+        first, _, last = port.host_range.partition("-")
+        numbers = [port.host] if port.host or not last else range(int(first), int(last) + 1)
+        found |= {each for each in among if each[0] and each[0] in numbers and each[1] == port.protocol}
+    return found
 
 
 def normalised(path: str) -> str:
@@ -140,7 +173,9 @@ def _host_path(mount: Mount) -> str:
     Docker's local volume driver passes its options to mount(2), so a volume can expose any path.
     """
     if mount.type is MountType.BIND:
-        return "" if mount.read_only and mount.payload else mount.source  # Uploaded files are in Gary's directory.
+        # Uploaded files are in Gary's directory. A flag could create or relabel a time zone file.
+        is_harmless = mount.payload or (is_time_zone_path(mount.source) and not mount.flags)
+        return "" if mount.read_only and is_harmless else mount.source
     options = dict(mount.options)
     if mount.driver not in ("", "local") or not options.keys() & {"type", "device", "o"}:
         return ""
@@ -153,7 +188,7 @@ def _host_path(mount: Mount) -> str:
 
 def _access(service: Service) -> Iterator[tuple[Access, str]]:
     if needs_local_replica(service):
-        yield Access.ADDRESSES, "x-gary.address"
+        yield from ((Access.ADDRESSES, f"the service uses address:{each}") for each in service.floating_addresses)
     if service.privileged:
         yield Access.PRIVILEGED, "privileged: true"
         yield Access.DEVICES, "privileged: true"

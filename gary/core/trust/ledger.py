@@ -13,6 +13,7 @@ trust the same CAs, refuse the same expelled nodes and accept the same operators
   and thief have the same old key, so a node can only keep the first one that it hears.
 - A valid expulsion is final, regardless of its author. Two nodes that expel each other are both out.
 - A revocation is final for what it names. If a retirement removes it, it still counts on this node.
+- A removed receiver is erased, because its URL is a secret. Older nodes keep it, so this waits for their upgrade.
 - A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 
@@ -35,7 +36,9 @@ from gary.core.trust.ledger_entries import (
     Rotation,
     Signed,
     Statement,
+    ban_id,
     grant_id,
+    is_ban,
     read,
 )
 from gary.identity import NodeId
@@ -79,6 +82,8 @@ class Ledger:
         self._digest: int | None = None
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
         self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
+        self.banned: frozenset[bytes] = frozenset()
+        """The keys that are revoked everywhere."""
         self.merge([read(raw, cluster) for raw in known], issuer)
 
     # Adding statements
@@ -107,7 +112,11 @@ class Ledger:
         """Add a verified statement to the ledger, and return whether it was new and is still valid."""
         if signed.id in self._by_id:
             return False
-        if isinstance(signed.statement, Rotation | Retirement) or not self._is_valid(signed):
+        if (
+            isinstance(signed.statement, Rotation | Retirement)
+            or is_ban(signed.statement)
+            or not self._is_valid(signed)
+        ):
             self.merge([signed])
         else:
             self._by_id[signed.id] = signed
@@ -140,7 +149,17 @@ class Ledger:
         for signed in statements:
             if isinstance(signed.statement, Revocation) and signed.id not in self._by_id:
                 self._removed_revocations[signed.id] = signed
+        self.banned = frozenset(each.statement.operator for each in self.stored.values() if is_ban(each.statement))
         self._digest = self._expulsions = self._operators = None
+
+    def is_removed_receiver(self, signed: Signed) -> bool:
+        return isinstance(signed.statement, Receiver) and grant_id(signed.statement) in _revoked(self._by_id.values())
+
+    def erase_removed_receivers(self) -> bool:
+        """Return whether there were any."""
+        if removed := [id for id, signed in self._by_id.items() if self.is_removed_receiver(signed)]:
+            self._by_id, self._digest = {id: each for id, each in self._by_id.items() if id not in removed}, None
+        return bool(removed)
 
     def _next_pins(self) -> list[Pin]:
         """Return the complete retirements of the CAs that succeed the pinned one."""
@@ -274,6 +293,7 @@ class Ledger:
             for each in dict.fromkeys(statements):
                 if isinstance(each, OperatorAdmission | ClusterGrant) and grant_id(each) not in revoked:
                     self._operators.setdefault(each.operator, []).append(each)
+            self._operators = {key: grants for key, grants in self._operators.items() if key not in self.banned}
         return self._operators
 
     def receivers(self) -> dict[str, Receiver]:
@@ -287,7 +307,7 @@ class Ledger:
         if not self._removed_revocations:
             return []
         statements = (signed.statement for signed in self._by_id.values())
-        valid = {grant_id(each) for each in statements if isinstance(each, Revocable)}
+        valid = {grant_id(each) for each in statements if isinstance(each, Revocable)} | set(map(ban_id, self.banned))
         valid -= _revoked(self._by_id.values())
         needed = []
         for signed in self._removed_revocations.values():

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeGuard
 
 import msgpack
 
@@ -122,7 +122,8 @@ class Receiver:
 class Revocation:
     """A statement that ends the admissions and grants of ``operator`` whose ``grant_id`` is in ``grants``, for ever.
 
-    With an empty ``operator``, it ends receivers.
+    With an empty ``operator``, it ends receivers. If it lists the ``ban_id`` of ``operator``, it also ends the key's
+    grants for applications, and all later ones.
     """
 
     operator: bytes
@@ -170,6 +171,15 @@ def root_name(public: bytes) -> str:
 def grant_id(statement: Revocable) -> bytes:
     """Return the ID by which a revocation names a grant. It stays the same if another CA signs the grant again."""
     return hashlib.sha256(msgpack.packb(_fields(statement))).digest()[:ID_SIZE_BYTES]
+
+
+def ban_id(operator: bytes) -> bytes:
+    """Return the ID by which a revocation names everything that the key ``operator`` was or will be granted."""
+    return hashlib.sha256(msgpack.packb(["ban", operator])).digest()[:ID_SIZE_BYTES]
+
+
+def is_ban(statement: Statement | None) -> TypeGuard[Revocation]:
+    return isinstance(statement, Revocation) and ban_id(statement.operator) in statement.grants
 
 
 def retirement(kept: Sequence[bytes], members: Sequence[NodeId], key_holders: Sequence[NodeId]) -> list[Retirement]:

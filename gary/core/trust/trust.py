@@ -34,6 +34,7 @@ from gary.core.trust.ledger_entries import (
     Revocation,
     Rotation,
     Signed,
+    is_ban,
 )
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node_interface import TrustNode
@@ -82,6 +83,7 @@ class Trust:
                 "them again"
             )
             here.events.tell("storage", message)
+        self.ledger_sync.erase()
         self._follow_pin()
         self.renewal.start()
 
@@ -266,6 +268,8 @@ class Trust:
                 self._node.events.tell("notify", f"the receiver {name} was added")
             case Revocation(b""):
                 self._node.events.tell("notify", "a receiver was removed")
+            case Revocation(operator) if is_ban(signed.statement):
+                self._node.events.tell("trust", f"the key {operator.hex()} was revoked everywhere")
             case Revocation(operator):
                 self._node.events.tell("trust", f"the cluster grant of the key {operator.hex()} was revoked")
         self._node.check_access()

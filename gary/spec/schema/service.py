@@ -344,5 +344,7 @@ SERVICE = Record(
         "floating_addresses": set_of(parsed(checked_address)),
         "address_claim": NAME,
         "group": NAME,
+        "is_confined": flag,
+        "approved_volumes": set_of(WORD),
     }
 )

@@ -129,7 +129,7 @@ def test_a_foreign_resource_is_allowed_by_the_name_in_the_error_and_by_no_other(
 
 def test_the_settings_know_every_type_of_resource() -> None:
     of_services = {resource.partition(":")[0] for resource, _ in FOREIGN}
-    assert of_services | {"repository"} == set(config.RESOURCE_TYPES)
+    assert of_services | {"repository", "address"} == set(config.RESOURCE_TYPES)
 
 
 @given(st.sets(st.sampled_from(config.DECLINABLE)), st.sampled_from(Access))

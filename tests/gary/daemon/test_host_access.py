@@ -8,7 +8,9 @@ import socket
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -20,7 +22,7 @@ from gary.mounts.directories import MountDirs
 from gary.runtime.base import Labels, StartRequest, Volume
 from gary.runtime.errors import StartRefused
 from gary.runtime.memory import MemoryRuntime
-from gary.spec import Mount, MountType, Service
+from gary.spec import Mount, MountType, Port, Service
 
 
 @pytest.fixture
@@ -126,3 +128,30 @@ def test_a_volume_belongs_to_the_deployment_that_created_it_or_is_creating_it(ro
             await admit(strict, owner)
 
     asyncio.run(check())
+
+
+def test_a_confined_service_is_checked_on_a_host_that_declines_nothing(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("daemon.host_access", "spec.host_data"):
+        monkeypatch.setattr(f"gary.{module}.APPLICATIONS_DIRECTORY", str(root / "apps"))
+    runtime, start = WithVolumes(), request("shop", "invoices")
+    runtime.present = (Volume("shop_invoices", request("billing", "x", deployment="other").labels.of_volumes),)
+
+    async def admit(**fields: Any) -> None:
+        wanted = replace(start, service=replace(start.service, **{"is_confined": True, **fields}))
+        async with StartGuard(Policy(), MountDirs.of(root / "state"), {(7946, "tcp")}).admit(runtime, wanted):
+            pass
+
+    def bind(path: str) -> tuple[Mount, ...]:
+        return (Mount(MountType.BIND, f"{root}/apps/{path}", "/x"),)
+
+    for allowed in ({"is_confined": False}, {"approved_volumes": ("shop_invoices",)}, {"mounts": bind("shop/data")}):
+        asyncio.run(admit(**allowed))
+    assert (root / "apps").stat().st_mode & 0o777 == 0o700
+    (root / "apps/shop").mkdir()
+    (root / "apps/shop/link").symlink_to("/etc")
+    ports = {"mounts": (), "ports": (Port(80, host=7946),)}
+    for refused in ({}, {"mounts": bind("billing/data")}, {"mounts": bind("shop/link")}, ports):
+        with pytest.raises(StartRefused):
+            asyncio.run(admit(**refused))

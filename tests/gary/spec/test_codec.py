@@ -157,6 +157,7 @@ EVERYTHING = replace(
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
 )
 EVERY_FIELD = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns", group="db")
+EVERY_FIELD = replace(EVERY_FIELD, is_confined=True, approved_volumes=("app_data",))
 """Also has the fields that a job cannot have, so it is not valid."""
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

@@ -1,7 +1,8 @@
-"""An application that uses what formats 3 to 7 have added: it has a backup, replicated data and a scheduled job."""
+"""An application that uses what formats 3 to 8 have added: it has a backup, replicated data and a scheduled job."""
 
 from __future__ import annotations
 
+import json
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -10,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from gary import formats
-from tests.engines.engines import tar_of
+from gary.spec import Service, Spec, to_json
+from tests.engines.engines import request, tar_of
 from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.namespaces import run
 from tests.engines.networked import anywhere
@@ -95,6 +97,10 @@ def state_dir_with_diary(release: Release) -> Iterator[tuple[Path, Path]]:
         run_in_db(hosts, host, "sh", "-c", f"echo {LATEST} > /data/page")
         if format >= formats.SCHEDULES:
             hosts.eventually(lambda: successful_runs(host), TIMEOUT_S, "the job has run")
+        if format >= formats.CONFINEMENT:  # The diary has host access, so no key with the role deploy can change it.
+            notes = Service("notes", IMAGE, replicas=0, is_confined=True, approved_volumes=("notes_pages",))
+            body = json.dumps({"spec": to_json(Spec("notes", (notes,)))}).encode()
+            assert request(host.agent.socket, "POST", "/v1/deployments", body)[0] == 200
         host.agent.stop()
         host.power_off()
         images = list(host.agent.directory.glob("replication/*/image.btrfs"))

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-FOLDERS = {1: "0.1.0", 2: "0.2.0", 3: "format-3", 4: "format-4", 5: "format-5", 6: "0.14.0", 7: "0.15.0"}
+FOLDERS = {1: "0.1.0", 2: "0.2.0", 3: "format-3", 4: "format-4", 5: "format-5", 6: "0.14.0", 7: "0.15.0", 8: "format-8"}
 """The folder that has a state directory and a document of each format."""
 UNRELEASED = {
     "format-3": "375f21f6ddf9a440c68a7ec683f2edd18d61d56b",

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import zlib
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -487,3 +488,13 @@ def test_a_writer_killed_at_any_instant_keeps_every_confirmed_write(tmp_path: Pa
         b"%d" % snapshot_at if snapshot_at else b"", tuple(b"%d" % m for m in range(snapshot_at + 1, n + 1))
     )
     assert stored.documents["d"] == expected
+
+
+@pytest.mark.parametrize("deletion", [DeleteRecord(Table.TRUST, "k"), PutSnapshot("d", b"new"), DropDocument("d")])
+def test_what_is_deleted_is_in_no_file_while_the_storage_is_open(tmp_path: Path, deletion: Write) -> None:
+    value = b"canary " * 2000
+    is_record = isinstance(deletion, DeleteRecord)
+    with closing(SqliteStorage(tmp_path / "state")) as storage:
+        storage.write([PutRecord(Table.TRUST, "k", value) if is_record else AppendChanges("d", (value,))])
+        storage.write([deletion])
+        assert not any(b"canary" in file.read_bytes() for file in (tmp_path / "state").iterdir())

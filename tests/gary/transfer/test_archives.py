@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, summarize_archive
 from gary.transfer.base import Image
-from gary.transfer.image_identity import own_name, source_of
+from gary.transfer.image_identity import is_same_image, own_name, source_of
 from tests.engines.engines import configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying, oci_layout
 from tests.engines.requirement import require_programs
@@ -126,3 +126,14 @@ def test_a_repository_is_normalized_as_in_containerd(name: str, source: str) -> 
 def test_garys_tag_is_always_a_valid_image_reference(name: str) -> None:
     image = Image(name, Pin(Origin.PUBLIC, (Variant("linux/arm/v7"),), digest_of(b"")), "linux/arm/v7")
     assert re.fullmatch(r"gary\.local/[a-z0-9]+(-[a-z0-9]+)*:\w[\w.-]{0,127}", own_name(image), re.ASCII)
+
+
+def test_an_image_does_not_pass_for_the_one_whose_digest_or_id_a_client_states() -> None:
+    def pinned(digest: str, id: str) -> Image:
+        variant = Variant("linux/amd64", id and f"sha256:{id * 64}")
+        return Image("nginx", Pin(Origin.PUBLIC, (variant,), digest and f"sha256:{digest * 64}"), "linux/amd64")
+
+    # The containerd store reports no ID, so the tag decides.
+    upload = {"Id": "sha256:" + "e" * 64, "Descriptor": {"size": 1}, "RepoTags": [own_name(pinned("d", "f"))]}
+    assert is_same_image(pinned("d", "f"), upload)
+    assert not any(is_same_image(other, upload) for other in (pinned("d", ""), pinned("d", "1"), pinned("", "f")))

@@ -25,6 +25,7 @@ CHECKS: tuple[Check, ...] = (
     host.disk,
     host.logs,
     host.privacy,
+    host.host_access,
     peers.clock,
     versions.versions,
     versions.upgrade,

@@ -32,6 +32,7 @@ from gary.core.commands.doctor.facts import (
     TunnelFacts,
     UpgradeFacts,
 )
+from gary.core.commands.doctor.host_access import needs_of
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows, verdict
 from gary.core.commands.replication.group_json import GroupJson
@@ -39,6 +40,7 @@ from gary.core.commands.replication.survey import survey_all
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.data import backup_history
 from gary.core.deployments.health.problems import of_backups, of_fault, of_group
+from gary.core.host.host_policy import ALL
 from gary.core.io.certificate_requests import YEARS
 from gary.core.io.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
@@ -64,8 +66,10 @@ FAILURE_LENGTH_MAX = 200
 
 
 async def doctor(here: CommandedNode, command: Command) -> Json:
-    findings = [finding.to_json() for finding in examine(await _Examination(here).collect())]
-    return {"findings": findings, "elsewhere": [place for place in locate_others(here) if place["holders"]]}
+    examination = _Examination(here)
+    findings = [finding.to_json() for finding in examine(await examination.collect())]
+    elsewhere = [place for place in locate_others(here) if place["holders"]]
+    return {"findings": findings, "elsewhere": elsewhere, "host_access": examination.host_access}
 
 
 class _Examination:
@@ -81,18 +85,27 @@ class _Examination:
         self._ranges: RangeFacts | None = None
         self._replication: list[ReplicationFacts] = []
         self._applications: list[Mapping[str, Any]] = []
+        self.host_access: list[Json] | None = None
+        """What this node's applications need, or None if the engine has not listed its volumes."""
 
     async def collect(self) -> HostFacts:
         """Return the facts once all are collected, or those that are known at the timeout."""
         here = self._node
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
         steps = [self._survey(), self._inspect_disk(), self._measure_logs(), *map(self._compare_clock, asked)]
-        steps += map(self._ask_to_dial, asked[:DIALS_ASKED_MAX])
+        steps += self._list_host_access(), *map(self._ask_to_dial, asked[:DIALS_ASKED_MAX])
         if here.networks.are_on:
             steps += self._probe_tunnel(), self._list_routes()
         with suppress(TimedOut):
             await here.tasks.timeout(here.tasks.all_of(dict(enumerate(steps))), EXAMINATION_WAIT_S)
         return self._facts()
+
+    async def _list_host_access(self) -> None:
+        here = self._node
+        seen = await here.volumes.look()
+        volumes, held = [each for some in seen.found.values() for each in some], sorted(here.deployments.items())
+        if not seen.failures.keys() & {*here.engines.answering()}:
+            self.host_access = [row for id, each in held for row in needs_of(id, each.state, volumes)]
 
     async def _inspect_disk(self) -> None:
         self._disk = await self._node.tasks.io(InspectDisk())
@@ -191,6 +204,7 @@ class _Examination:
             here.write_queue.failure,
             *(deployment.replication.failure for deployment in here.deployments.values()),
         ]
+        rooms = filter(None, map(here.cluster.room, here.cluster.alive))
         return HostFacts(
             host_problems=tuple(self._host_problems()),
             failed_conditions=frozenset(fault.condition for fault in here.conditions.faults),
@@ -219,6 +233,7 @@ class _Examination:
             backups=tuple(sorted(self._backups(), key=lambda backups: backups.application)),
             replication=tuple(sorted(self._replication, key=lambda group: group.slot)),
             capacities=tuple(self._capacities()),
+            accepting_host_access=tuple(sorted(room.name for room in rooms if ALL not in room.policy.declines)),
             drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),
         )
 

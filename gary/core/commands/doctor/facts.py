@@ -264,3 +264,5 @@ class HostFacts:
     drained: tuple[str, ...] = ()
     """The names of the nodes that an operator has drained."""
     capacities: tuple[CapacityFacts, ...] = ()
+    accepting_host_access: tuple[str, ...] | None = None
+    """The names of the live nodes that do not decline all host access."""

@@ -173,7 +173,7 @@ class _Resolution:
             if self._context.is_dry_run and resolved.source:
                 self._notes.add(f"{name} now resolves to {pin.identity} ({resolved.source})")
             if name in self._client_images and pin.origin is not Origin.PUBLIC and not resolved.pulls:
-                ids = {variant.id for variant in self._client_images[name].variants}
+                ids = {variant.id for variant in self._client_images[name].variants if variant.id}
                 self._offers.update(
                     {Image(name, pin, variant.platform): None for variant in pin.variants if variant.id in ids}
                 )

@@ -17,6 +17,7 @@ from gary.core.deployments.documents.document_compaction import (
     changes_allowed,
     changes_until,
     facts_to_copy,
+    has_replaced_values,
     has_too_much_obsolete_data,
     is_reachable,
 )
@@ -121,6 +122,7 @@ class Replication:
         self._ask_snapshot_at = now
         self._peers_behind: set[NodeId] = set()
         """Members that have requested this epoch's document and have not been sent it yet."""
+        self._checked_state: State | None = None
 
     @property
     def state(self) -> State:
@@ -554,7 +556,7 @@ class Replication:
     # Epochs
 
     def consider_next_epoch(self, members: Sequence[NodeId], now: float) -> None:
-        """Compact the document into a new epoch if it has grown enough and all its changes are on disk.
+        """Compact the document if it has grown enough or has a secret to erase, once all its changes are on disk.
 
         Compaction also proceeds while received changes wait for a missing earlier change. A member that has the missing
         change copies them into the next epoch. If it was lost with its author, they would wait forever.
@@ -564,8 +566,13 @@ class Replication:
             return
         allowed = changes_allowed(self.state, self._node.settings.changes_per_epoch)
         limit = changes_until(self.document.epoch, node, members, allowed)
-        if replica.change_count >= limit or has_too_much_obsolete_data(self.document, members):
+        is_large = replica.change_count >= limit or has_too_much_obsolete_data(self.document, members)
+        if is_large or (node == min(members) and self._has_values_to_erase()):
             self.begin_epoch(now)
+
+    def _has_values_to_erase(self) -> bool:
+        is_checked, self._checked_state = self._checked_state is self.state, self.state
+        return not is_checked and has_replaced_values(self.document)
 
     def begin_epoch(self, now: float) -> None:
         """Compact the document now. The other members follow."""
