@@ -13,6 +13,7 @@ UNRELEASED = {
     "format-3": "375f21f6ddf9a440c68a7ec683f2edd18d61d56b",
     "format-4": "42410abace3147db06b2b6ebf8752006ccde488c",
     "format-5": "fb38926dc85b67ed45871145fa33839ad0f0b441",
+    "format-8": "acb068979ca8742ef46aeab650297f8847a5171b",
 }
 """The commit that wrote each folder whose format was never the newest of a release."""
 
