@@ -425,7 +425,7 @@ class Cluster:
         if room is None:
             return ""
         if room.policy.forbids_address(address):
-            return f"the node declines {Access.ADDRESSES} (the service uses address:{address})"
+            return f"the node declines {Access.ADDRESSES}"
         return "" if service.address_claim else room.abilities.lack_of_subnet([address]) or ""
 
     def _cannot_hold(self, node: NodeId, service: Service, address: str) -> str:

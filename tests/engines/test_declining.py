@@ -70,16 +70,18 @@ def test_a_relative_mount_fails_over_and_is_restored_on_hosts_that_decline_all(h
         for host in hosts.hosts[:3]:
             (own := tmp_path / host.name).mkdir()
             stack.enter_context(host.having(own, Path("/var/lib")))
-        three = hosts.start_agents(3, arguments=("--decline", "all", "--bind-dir", "/var/lib/backups"))
+        (shared := tmp_path / "backups").mkdir()
+        three = hosts.start_agents(3, arguments=("--decline", "all", "--bind-dir", str(shared)))
         db = anywhere(*SLEEP) | {"volumes": ["./data:/data", "/etc/localtime:/etc/localtime:ro"]}
         db["x-gary"] = {"replicate": True, "partition": "failover"}
-        backup = {"backup": {"repository": "/var/lib/backups/shop", "secret": "backup"}}
+        backup = {"backup": {"repository": str(shared / "shop"), "secret": "backup"}}
         secrets = {"backup": {"file": "backup.env"}}
         file = hosts.write({"name": "shop", "services": {"db": db}, "secrets": secrets, "x-gary": backup})
         file.with_name("backup.env").write_text("RESTIC_PASSWORD=x\n")
         file.with_name("data").mkdir()
         (file.with_name("data") / "page").write_text("uploaded\n")
         three[0].agent.gary("deploy", str(file))
+        three[0].agent.gary("backup", "shop")  # A host that dies while it creates the repository delays the others.
 
         def run(script: str) -> str:
             return three[0].agent.run("exec", "shop/db", "--", "sh", "-c", script).output

@@ -36,10 +36,10 @@ def test_an_import_recovers_a_cluster_that_has_lost_every_holder_of_the_ca_key(t
     with ExitStack() as running:
         lost, survivor, new = (running.enter_context(RealAgent(tmp_path / f"node-{number}")) for number in range(3))
         succeeds(survivor, "join", "--token-file", "-", given=invite(lost, "--no-vouch"))
-        survivor.until(lambda: alive(survivor) == {name(lost), name(survivor)}, "the first node's name is unknown")
         assert "does not hold it" in fails(survivor, "ca", "export", str(file))
         printed = succeeds(lost, "ca", "export", str(file), "--json")
         key = lost.client.call(ops.EXPORT_CA)["key"]
+        lost_id = next(node["node"] for node in lost.client.call(ops.NODES)["nodes"] if node["name"] == name(lost))
         lost.stop()
         fails(survivor, "invite")
 
@@ -48,7 +48,7 @@ def test_an_import_recovers_a_cluster_that_has_lost_every_holder_of_the_ca_key(t
         assert json.loads(imported) == {"root": json.loads(file.read_text())["root"], "changed": True}
         survivor.stop()
         survivor.start()
-        succeeds(survivor, "expel", name(lost))
+        succeeds(survivor, "expel", lost_id)  # It may have stopped before it stored the name.
         succeeds(new, "join", "--token-file", "-", given=invite(survivor))
         survivor.until(lambda: alive(survivor) == {name(survivor), name(new)}, "the new node has not joined")
         root = json.loads(succeeds(survivor, "rotate", "--no-overlap", "--json"))["root"]
