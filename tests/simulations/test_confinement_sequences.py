@@ -26,7 +26,6 @@ from gary.spec.external import external_files, secret
 from tests.gary.daemon.test_host_access import WithVolumes
 from tests.simulations.support import app, first_of
 from tests.simulations.test_confinement import BACKUP, OWN, PROXY, TOKEN, by_admin, relative, volume
-from tests.simulations.test_content import ONE
 from tests.simulations.test_roles import Scene
 
 pytestmark = pytest.mark.long
@@ -36,7 +35,7 @@ INVOICES = Mount(MountType.VOLUME, "invoices", "/invoices", external_name="shop_
 ZONE = Mount(MountType.BIND, "/etc/localtime", "/zone", read_only=True)
 UPLOAD = Mount(MountType.BIND, "/root", "/upload", read_only=True, payload=Payload.of(b""))
 HARMLESS = [{}, {"user": "nobody"}, {"mounts": (volume("db_data"),)}, {"mounts": (ZONE, relative("data"))}]
-MARKED = [{"files": (TOKEN,)}, {"networks": ("proxy",)}, {"image": "billing-web", "pin": None}, {"privileged": True}]
+MARKED = [{"files": (TOKEN,)}, {"networks": ("proxy",)}, {"image": "billing-web"}, {"privileged": True}]
 ATTEMPTS = [
     {"mounts": (volume("invoices"),)},
     {"mounts": (volume("invoices"),), "is_confined": True, "approved_volumes": ("shop_invoices",)},
@@ -103,7 +102,7 @@ def marks(spec: Spec) -> set[str]:
 
 @pytest.mark.parametrize("seed", [1, 2, 3, *first_of(*range(4, 40))])
 def test_no_mark_reaches_the_key(seed):
-    rng, scene, engines = random.Random(seed), Scene(pin=ONE), Engines()
+    rng, scene, engines = random.Random(seed), Scene(), Engines()
     cluster = scene.cluster
     cluster.watch(engines)
     by_admin(scene, secret("token", b"mark"))
