@@ -1,7 +1,7 @@
 """An admin and a key with the role ``deploy`` act on ``shop`` in random order. No planted mark may reach the key.
 
-The marks are in the secret, the network, the volume, the image and the backups of ``billing``, and in the hosts' files.
-The key knows every proof that it has ever seen, and never has a grant for anything of ``billing``.
+The marks are in a secret, a network, a volume, an image and the backups of other applications, and in the hosts' files.
+The key knows every proof that it has ever seen, and has a grant only for ``shop``.
 """
 
 from __future__ import annotations
@@ -36,10 +36,12 @@ ZONE = Mount(MountType.BIND, "/etc/localtime", "/zone", read_only=True)
 UPLOAD = Mount(MountType.BIND, "/root", "/upload", read_only=True, payload=Payload.of(b""))
 HARMLESS = [{}, {"user": "nobody"}, {"mounts": (volume("db_data"),)}, {"mounts": (ZONE, relative("data"))}]
 MARKED = [{"files": (TOKEN,)}, {"networks": ("proxy",)}, {"image": "billing-web"}, {"privileged": True}]
-ATTEMPTS = [
+VOLUMES = [
     {"mounts": (volume("invoices"),)},
     {"mounts": (volume("invoices"),), "is_confined": True, "approved_volumes": ("shop_invoices",)},
     {"mounts": (INVOICES,)},
+]
+PATHS = [
     {"mounts": (Mount(MountType.BIND, "/var/lib/gary-apps/billing/data", "/x"),)},
     {"mounts": (Mount(MountType.BIND, f"{OWN}/data/link", "/x"),)},
     {"mounts": (replace(ZONE, read_only=False),)},
@@ -106,7 +108,8 @@ def test_no_mark_reaches_the_key(seed):
     cluster = scene.cluster
     cluster.watch(engines)
     by_admin(scene, secret("token", b"mark"))
-    billing = replace(app(1, name="billing", resilience=2, mounts=(INVOICES,), networks=("proxy",)), networks=(PROXY,))
+    billing = app(2, name="billing", resilience=2, replicas_per_node_max=1, mounts=(INVOICES,))
+    by_admin(scene, replace(app(0, name="gateway", resilience=2, networks=("proxy",)), networks=(PROXY,)))
     by_admin(scene, replace(scene.spec, backup=BACKUP))
     scene.grant("deploy")
     proof, accepted, billing_step = "", 0, rng.randrange(STEPS // 2)
@@ -129,9 +132,8 @@ def test_no_mark_reaches_the_key(seed):
             elif action == "admin restarts":
                 cluster.answer(scene.first, "restart", {"app": "shop"})
             elif action == "deploy":
-                scene.run(
-                    "deploy", spec=spec(rng.choice(rng.choice([HARMLESS, MARKED, ATTEMPTS])), rng.choice(BACKUPS))
-                )
+                change = rng.choice(rng.choice([HARMLESS, MARKED, VOLUMES, PATHS]))
+                scene.run("deploy", spec=spec(change, rng.choice(BACKUPS)))
             else:
                 scene.run(action, app="shop", generation=earlier)
         cluster.run(rng.choice([0.5, 5.0]))
@@ -141,3 +143,4 @@ def test_no_mark_reaches_the_key(seed):
             assert scene.state.spec.backup == BACKUP, (step, action)
         assert not [place for place, users in engines.users.items() if len(users) > 1], (step, action)
     assert accepted
+    assert engines.refusals or {"billing"} in engines.users.values()
