@@ -57,7 +57,7 @@ def with_secret():
 
 
 def relative(path, **more):
-    return Mount(MountType.BIND, f"/home/ci/shop/{path}", f"/mnt/{path}", beside=path, **more)
+    return Mount(MountType.BIND, f"/builds/shop/{path}", f"/mnt/{path}", beside=path, **more)
 
 
 def volume(name):
@@ -222,7 +222,7 @@ def test_the_writable_relative_mounts_of_a_deployer_are_in_the_directory_of_its_
 
 
 @pytest.mark.parametrize(
-    ("declining", "source"), [(0, "/home/ci/shop/data"), (1, "/home/ci/shop/data"), (2, f"{OWN}/data")]
+    ("declining", "source"), [(0, "/builds/shop/data"), (1, "/builds/shop/data"), (2, f"{OWN}/data")]
 )
 def test_a_relative_mount_keeps_the_users_path_unless_every_host_declines_it(declining, source):
     cluster = cluster_of(2, 1)
