@@ -40,7 +40,7 @@ class AgentChoice:
         from gary.cli.remote.addresses import parse_addresses
         from gary.cli.remote.client import RemoteClient
 
-        remote = RemoteClient(parse_addresses(hosts), key_file, response_timeout_s)
+        remote = RemoteClient(parse_addresses(hosts), key_file, response_timeout_s, self._context())
         on_close(remote.close)
         return remote
 
@@ -57,7 +57,7 @@ class AgentChoice:
 
         key_file = default_key_file(os.environ)
         *others, last = clients = [
-            RemoteClient([host], key_file, response_timeout_s) for host in parse_addresses(hosts)
+            RemoteClient([host], key_file, response_timeout_s, self._context()) for host in parse_addresses(hosts)
         ]
         for each in clients:
             on_close(each.close)
@@ -69,6 +69,10 @@ class AgentChoice:
                 print_stderr(f"warning: {error.message}; trying the next host")
         last.log_in(is_last=True)
         return clients, len(others)
+
+    def _context(self) -> str:
+        """Return the context that the hosts are from, or an empty string."""
+        return self.context or ("" if self.socket is not None or self.hosts else _implied_context())
 
     def _hosts(self) -> Sequence[str]:
         if self.socket is not None and self.hosts:

@@ -120,9 +120,9 @@ class Client:
         timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
         with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
             if streams:
-                yield from (_checked(_decoded(line)) for line in response.lines())
+                yield from (_checked(decoded(line)) for line in response.lines())
             else:
-                yield _checked(_decoded(response.read()))
+                yield _checked(decoded(response.read()))
 
     @contextlib.contextmanager
     def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:
@@ -135,7 +135,7 @@ class Client:
                 connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
                 response = connection.getresponse()
                 if response.status >= 400:
-                    _checked(_decoded(response.read()))
+                    _checked(decoded(response.read()))
                     raise CommandError(ErrorCode.INTERNAL, f"the agent returned HTTP status {response.status}")
                 yield response
             except TimeoutError as error:
@@ -256,7 +256,7 @@ def _permission_denied(path: Path) -> AgentUnreachable:
     )
 
 
-def _decoded(text: bytes) -> Answer:
+def decoded(text: bytes) -> Answer:
     try:
         value = json.loads(text)
     except ValueError as error:

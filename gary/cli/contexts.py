@@ -21,10 +21,14 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Contexts:
-    """``hosts`` has the ``ssh://`` addresses of each context. ``current`` is one of the names, or empty."""
+    """``hosts`` has the ``ssh://`` addresses of each context. ``current`` is one of the names, or empty.
+
+    ``clusters`` has the ID of each context's cluster, once that is known.
+    """
 
     hosts: Mapping[str, Sequence[str]] = field(default_factory=dict)
     current: str = ""
+    clusters: Mapping[str, str] = field(default_factory=dict)
 
     def hosts_of(self, name: str) -> Sequence[str]:
         """Raises ``CommandError`` if there is no such context."""
@@ -35,9 +39,14 @@ class Contexts:
     def with_hosts(self, name: str, hosts: Sequence[str]) -> Contexts:
         """Set a context's hosts. The first context becomes the current one, and one without hosts is removed."""
         if hosts:
-            return Contexts({**self.hosts, checked_name(name): hosts}, self.current if self.hosts else name)
+            current = self.current if self.hosts else name
+            return Contexts({**self.hosts, checked_name(name): hosts}, current, self.clusters)
         others = {other: hosts for other, hosts in self.hosts.items() if other != name}
-        return Contexts(others, "" if self.current == name else self.current)
+        clusters = {other: id for other, id in self.clusters.items() if other != name}
+        return Contexts(others, "" if self.current == name else self.current, clusters)
+
+    def with_cluster(self, name: str, cluster: str) -> Contexts:
+        return replace(self, clusters={**self.clusters, name: cluster})
 
     def using(self, name: str) -> Contexts:
         self.hosts_of(name)
@@ -65,7 +74,8 @@ def load_contexts() -> Contexts:
         raise BadInput(f"cannot read the contexts: {file} is not valid JSON", hint=hint) from error
     match stored:
         case {"current": str(current), "contexts": dict(hosts)} if all(map(_is_host_list, hosts.values())):
-            return Contexts(hosts, current)
+            if isinstance(clusters := stored.get("clusters", {}), dict):
+                return Contexts(hosts, current, clusters)
     raise BadInput(f"cannot read the contexts: expected 'current' and the lists of hosts in {file}", hint=hint)
 
 
@@ -76,7 +86,8 @@ def save_contexts(contexts: Contexts) -> None:
     try:
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with temporary.open("w") as content:
-            json.dump({"current": contexts.current, "contexts": contexts.hosts}, content, indent=2)
+            stored = {"current": contexts.current, "contexts": contexts.hosts, "clusters": contexts.clusters}
+            json.dump(stored, content, indent=2)
             content.flush()
             os.fsync(content.fileno())
         temporary.replace(file)

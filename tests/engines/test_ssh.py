@@ -233,6 +233,30 @@ def test_a_host_whose_agent_hangs_is_skipped(scene: Scene) -> None:
     assert (done.json()["name"], "did not respond within 3 s" in done.talk) == ("h1", True)
 
 
+def test_a_context_never_uses_a_host_outside_its_cluster(scene: Scene, tmp_path: Path) -> None:
+    def gary(*words: str) -> CommandResult:
+        return scene.gary("--context", "shop", *words, XDG_CONFIG_HOME=str(tmp_path))
+
+    def remember(*hosts: str, **more: object) -> None:
+        file.write_text(json.dumps({"current": "", "contexts": {"shop": hosts}, **more}))
+
+    (file := tmp_path / "gary/contexts.json").parent.mkdir()
+    scene.bare.agent.start()
+    try:
+        remember(url(scene.bare), "ssh://h1/nonexistent.sock")
+        assert "is not in the cluster of the context shop" in gary("version").talk
+        remember(url(scene.bare), "ssh://h1")
+        version = gary("version", "--json").json()
+        assert (version["name"], json.loads(file.read_text())["clusters"]) == ("h1", {"shop": version["cluster"]})
+        remember(url(scene.bare), clusters={"shop": version["cluster"]})
+        refused = gary("deploy", str(scene.cluster.write({"name": "db", "services": {"db": {"image": IMAGE}}})))
+        assert (refused.exit_code, "gary setup --context shop" in refused.talk) == (3, True)
+        remember(url(scene.bare))
+        assert gary("ps", "--json").json()["deployments"] == []
+    finally:
+        scene.bare.agent.stop()
+
+
 def test_doctor_checks_the_host_and_never_the_laptop(scene: Scene) -> None:
     findings = scene.gary("-H", "ssh://h3", "doctor", "--json").json()["findings"]
     assert [(finding["check"], finding["verdict"]) for finding in findings] == [("agent", "problem")]

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from gary.cli.client import Answer, Client, UnixConnection
+from gary.cli.client import Answer, Client, UnixConnection, decoded
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.remote.addresses import SshAddress
+from gary.cli.remote.context_check import check_member
 from gary.cli.remote.diagnosis import no_agent_error
 from gary.cli.remote.tunnel import Tunnel
 from gary.cli.terminal import print_stderr
@@ -25,11 +26,16 @@ class RemoteClient(Client):
     """A client that connects on first use. ``socket_path`` is then a local socket that leads to the chosen agent.
 
     If the connection is lost, the next request connects to the same host again. A client with a ``response_timeout_s``
-    must not block, so its ``ssh`` does not prompt. Call ``close`` after use.
+    must not block, so its ``ssh`` does not prompt. With a ``context``, only hosts in its cluster are used. Call
+    ``close`` after use.
     """
 
-    def __init__(self, hosts: Sequence[SshAddress], key_file: Path, response_timeout_s: float | None = None) -> None:
+    def __init__(
+        self, hosts: Sequence[SshAddress], key_file: Path, response_timeout_s: float | None = None, context: str = ""
+    ) -> None:
         super().__init__(Path(hosts[0].sockets[0]), key_file, response_timeout_s)
+        self._key_file = key_file
+        self._context = context
         self._hosts = hosts
         self._tunnel: Tunnel | None = None
         self._connecting = threading.Lock()
@@ -88,22 +94,25 @@ class RemoteClient(Client):
         with contextlib.ExitStack() as cleanup:
             tunnel = cleanup.enter_context(contextlib.closing(Tunnel(host, timeout_s, may_prompt=may_prompt)))
             try:
-                found = next((path for path in tunnel.sockets.values() if _answers(path, timeout_s)), None)
+                versions = ((path, _version_at(path, timeout_s)) for path in tunnel.sockets.values())
+                found, version = next((each for each in versions if each[1] is not None), (None, None))
             except TimeoutError as error:
                 message = f"the agent at {host.written} did not respond within {timeout_s} s"
                 raise AgentUnreachable(message, "check the agent's log on that host") from error
-            if found is None:
+            if found is None or version is None:
                 raise no_agent_error(tunnel)
+            if self._context:
+                check_member(self._context, host.written, version, Client(found, self._key_file, LAST_TIMEOUT_S))
             self._tunnel, self._socket_path = tunnel, found
             cleanup.pop_all()
 
 
-def _answers(path: Path, timeout_s: float) -> bool:
-    """Whether an agent responds at ``path``. Raises ``TimeoutError`` if the connection stays silent."""
+def _version_at(path: Path, timeout_s: float) -> Answer | None:
+    """Return the version of the agent at ``path``, if there is one. Raises ``TimeoutError`` if it stays silent."""
     with contextlib.closing(UnixConnection(path, timeout_s)) as connection:
         try:
             connection.request("GET", "/v1/version")
-            connection.getresponse().close()
+            with connection.getresponse() as response:
+                return decoded(response.read())
         except (ConnectionError, FileNotFoundError):
-            return False
-    return True
+            return None

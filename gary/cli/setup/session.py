@@ -116,13 +116,14 @@ class Session(contextlib.ExitStack):
             confirm("Continue?")
         return True
 
-    def remember(self, added: Sequence[SshAddress] = (), removed: Sequence[SshAddress] = ()) -> None:
+    def remember(self, added: Sequence[SshAddress] = (), removed: Sequence[SshAddress] = (), cluster: str = "") -> None:
         """Update the context. A host that it already has keeps its place, and gets the new user name."""
         contexts = load_contexts()
         hosts = {host.machine: host for host in (*parse_destinations(contexts.hosts.get(self.context, ())), *added)}
         gone = {host.machine for host in removed}
         kept = [host.written for machine, host in hosts.items() if machine not in gone]
-        save_contexts(contexts.with_hosts(self.context, kept))
+        contexts = contexts.with_hosts(self.context, kept)
+        save_contexts(contexts.with_cluster(self.context, cluster) if cluster else contexts)
 
 
 def on_each(hosts: Sequence[Host], function: Callable[[Host], T]) -> list[T]:

@@ -54,7 +54,8 @@ def set_up(session: Session, wishes: Wishes) -> None:
         setup.install(steps)
         setup.upgrade(steps)
         setup.join(steps)
-        session.remember([host.shell.address for host in setup.chosen])
+        cluster = str(setup.chosen[0].shell.gary("version")["cluster"])
+        session.remember([host.shell.address for host in setup.chosen], cluster=cluster)
         with steps.step("all hosts", "running the checks of doctor"):
             findings = on_each(setup.chosen, lasting_findings)
     for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
