@@ -38,6 +38,10 @@ def test_the_package_has_the_tested_versions_and_no_development_tools() -> None:
         assert names.isdisjoint(map(_name, extra))
 
 
+def test_the_package_needs_no_marker_that_is_false_for_the_release_candidate_of_ubuntu() -> None:
+    assert "python_full_version" not in (REPOSITORY / "requirements-agent.lock").read_text()
+
+
 @pytest.mark.parametrize("target", ["env", "wheel", "package"])
 @pytest.mark.parametrize("python", ["", "false"])
 def test_make_suggests_uv_if_no_python_is_supported(tmp_path: Path, target: str, python: str) -> None:

@@ -73,14 +73,23 @@ logged() {
     exit 1
 }
 
-# A new server often installs its security updates just now.
+# A new server often installs its security updates just now. apt waits for dpkg's lock, but not for its own two.
+patient_apt_get() {
+    for _ in $(seq 120); do
+        apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 "$@" && return
+        tail -n 3 $log | grep -Eq 'Could not get lock .*/(lists|archives)/lock' || return 1
+        sleep 5
+    done
+    return 1
+}
+
 apt_get() {
-    logged apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 "$@"
+    logged patient_apt_get "$@"
 }
 
 install_python() {
     # If another program has dpkg's lock or a repository is broken, the installation waits or gives the cause.
-    { dpkg --configure --pending; apt-get update; } >>$log 2>&1 || true
+    { dpkg --configure --pending; patient_apt_get update; } >>$log 2>&1 || true
     apt_get install --no-remove --no-upgrade --no-install-recommends ca-certificates "$@"
 }
 

@@ -110,7 +110,9 @@ class RootShell:
                 f"lost the connection to {self.address.written}", "run the command again to continue"
             )
         if process.returncode:
-            raise self._failure(action.replace("_", " "), errors.splitlines())
+            # The forced command of a cloud image prints the user to log in as, and runs nothing.
+            lines = errors.splitlines() or (output.splitlines() if _BEGIN not in output else ())
+            raise self._failure(action.replace("_", " "), lines)
         return output
 
     def _failure(self, action: str, lines: Sequence[str]) -> CommandError:
