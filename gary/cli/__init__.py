@@ -2,6 +2,7 @@
 
 import atexit
 import gc
+import os
 import signal
 import sys
 
@@ -11,6 +12,8 @@ OBJECTS_PER_COLLECTION = 100_000
 
 def main() -> None:
     """Run the command line in ``sys.argv`` and exit."""
+    if os.name == "nt":
+        sys.exit("gary: cannot run on Windows itself\n      run it in WSL, which 'wsl --install' sets up")
     gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(gc.freeze)  # Python would otherwise search all objects for garbage several times as it exits.
     has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler

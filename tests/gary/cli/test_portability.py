@@ -96,3 +96,9 @@ for name in {sorted(_client_code())!r}:
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
+
+
+def test_windows_is_told_to_use_wsl() -> None:
+    program = "import os, gary.cli; os.name = 'nt'; gary.cli.main()"
+    done = subprocess.run([sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, "WSL" in done.stderr, "Traceback" in done.stderr) == (1, True, False)
