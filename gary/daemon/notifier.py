@@ -97,6 +97,8 @@ def _parse(url: str) -> NotifyBase | None:
         return None
     if any(map(_FORBIDDEN.fullmatch, parts.get("qsd", ()))):
         raise InvalidUrl("the options template, pgp, pgppub, pgpprv, wkd and optional are not allowed")
+    if parts["schema"] == "discord" and "thread_id" in parts["qsd"]:  # Apprise knows it only by another name.
+        parts["thread"] = parts["qsd"]["thread_id"]
     return Apprise.instantiate(parts, AppriseAsset(app_id="Gary", app_desc="Gary", app_url="", image_url_mask=""))
 
 

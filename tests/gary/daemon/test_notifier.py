@@ -58,6 +58,16 @@ def test_a_chat_service_gets_no_mention_and_no_markup(url: str, monkeypatch: pyt
     ]
 
 
+def test_a_message_goes_to_the_thread_in_a_discord_webhook(monkeypatch: pytest.MonkeyPatch) -> None:
+    from apprise.plugins.discord import NotifyDiscord
+
+    url = f"https://discord.com/api/webhooks/{'1' * 18}/{'t' * 64}?thread_id=42"
+    with webhook() as inbox:
+        monkeypatch.setattr(NotifyDiscord, "notify_url", f"http://127.0.0.1:{inbox.port}")
+        assert notifier.run({"action": "send", "url": url, "is_heartbeat": False, "message": MESSAGE}) == ""
+    assert inbox.letters[0].to.endswith("?thread_id=42")
+
+
 @pytest.mark.parametrize("url", [*WEB, MAIL])
 def test_a_closed_port_gives_the_error_of_the_system(url: str) -> None:
     with socket.socket() as closed:
