@@ -31,6 +31,7 @@ GROUPS = {
         "port-forward": "Forward local ports to a running container.",
         "endpoints": "List published ports, floating addresses and DNS names.",
         "history": "List the generations of an application.",
+        "https": "Serve the services that have a domain over HTTPS.",
         "network": "Manage networks that applications share.",
         "secret": "Manage secrets and configs that applications share.",
     },

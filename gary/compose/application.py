@@ -13,6 +13,7 @@ from gary.compose.assembly import Assembly
 from gary.compose.backups import read_backup
 from gary.compose.builds import Build, in_build_order, read_build
 from gary.compose.dependencies import with_dependencies
+from gary.compose.domains import with_domains
 from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place, Problems, WarnAt, problem
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
@@ -182,7 +183,8 @@ def _application(
     declarations = read_declarations(entries, directory, assembly.variables, problems)
     context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
-    services = with_replication(_with_claim_commands(services), entries_under(tree, "services"), gary, problems)
+    routed, networks = with_domains(services, networks, entries_under(tree, "services"), problems)
+    services = with_replication(_with_claim_commands(routed), entries_under(tree, "services"), gary, problems)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(path).is_relative_to(source) for path in used):

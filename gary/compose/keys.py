@@ -563,6 +563,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "How long a job may run, such as `30m`. Then it is [stopped and has "
             "failed](../operating/schedules.md#time-limits). Default: `0`, no limit."
         ),
+        "domain": Supported(
+            "A DNS name, or a list of them, at which the proxy of [`gary https`](../operating/proxies.md) serves the "
+            "service. It adds Traefik's labels and the shared network `proxy`."
+        ),
+        "port": Supported(
+            "The container's HTTP port for `domain`. Default: the only TCP port under `ports` and `expose`, or else "
+            "the lowest one that the image exposes."
+        ),
         "docker_socket": Supported(
             "`cluster`: the mount of Docker's socket becomes a read-only socket that shows a "
             "[reverse proxy](../operating/proxies.md) the containers on all hosts. Default: `engine`."

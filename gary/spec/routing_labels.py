@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from gary.spec.domains import PROXY_NETWORK, declared_domains
 from gary.spec.limits import DEFAULT_NETWORK
 from gary.spec.model import Service, Spec
 
@@ -47,6 +48,8 @@ def label_remarks(spec: Spec, has_proxy: Mapping[str, bool]) -> tuple[list[str],
                 f"the shared network {name!r} has a proxy, so every host of that network stores the routing labels "
                 f"of {labelled}"
             )
+        elif labelled and name == PROXY_NETWORK and any(map(declared_domains, members)):
+            warnings.append(f"no proxy serves the domains of {labelled} yet; deploy one with 'gary https'")
         elif labelled:
             warnings.append(
                 f"no proxy in the shared network {name!r} sees the routing labels of {labelled} on other hosts; add "

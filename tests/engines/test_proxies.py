@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
@@ -100,12 +101,11 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     hosts, client = engines.start_agents(3, arguments=policy), engines.hosts[3]
     load_nginx(hosts, directory)
     with acme_server(engines, client, ADDRESS, directory) as acme:
-        edge = guide_files()["edge"]
+        edge = yaml.safe_load(hosts[0].agent.run("https", "--print", "--address", ADDRESS).output)
         traefik = edge["services"]["traefik"]
-        traefik |= {"image": "nginx", "entrypoint": ["/traefik"], "stop_signal": "TERM"}  # That image has a C library.
-        traefik["x-gary"]["address"] = ADDRESS
+        traefik |= {"image": "nginx", "stop_signal": "TERM"}  # That image has a C library.
         traefik["environment"] = {"LEGO_CA_CERTIFICATES": "/pebble.pem"}
-        traefik["volumes"] += [f"{tools / 'traefik'}:/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
+        traefik["volumes"] += [f"{tools / 'traefik'}:/usr/local/bin/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
         traefik["command"] += [f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"]
         engines.deploy(hosts[0], edge)
         sites = Sites(engines, hosts, client, acme)
@@ -203,7 +203,7 @@ def test_rolling_updates_fail_no_request_with_either_provider(sites: Sites) -> N
 
 @pytest.mark.soak
 def test_a_rolling_update_that_changes_the_router_fails_no_request(sites: Sites) -> None:
-    labels = [*guide_files()["shop"]["services"]["web"]["labels"], "traefik.http.routers.shop.priority=2"]
+    labels = ["traefik.http.routers.gary_shop_example_com.priority=2"]
     answers = answers_during(sites, partial(sites.deploy, "shop", "three", labels=labels))
     assert answers - {"one", "two", "blog", "news"} == {"three"}
 
@@ -219,7 +219,14 @@ def test_routes_outlive_the_agent_and_the_sockets_server_and_new_ones_appear(sit
         restart.result()
         file = guide_files()["shop"] | {"name": "wiki"}
         labels = ["traefik.enable=true", "traefik.http.routers.wiki.rule=Host(`shop.example.com`) && Path(`/`)"]
-        file["services"]["web"] |= {"labels": labels, "environment": {"SAYS": "wiki"}, "deploy": {}}
+        file["services"]["web"] |= {
+            "labels": labels,
+            "environment": {"SAYS": "wiki"},
+            "deploy": {},
+            "networks": ["proxy"],
+        }
+        file["networks"] = guide_files()["blog"]["networks"]
+        del file["services"]["web"]["x-gary"]
         sites.cluster.deploy(sites.hosts[0], file)
         sites.seconds_until(lambda: shop.get().startswith("wiki "), "the new route works")
         os.kill(socket_server(host), signal.SIGKILL)

@@ -235,6 +235,15 @@ def test_a_relative_mount_keeps_the_users_path_unless_every_host_declines_it(dec
     assert deployment.state.services["web"].mounts[0].source == source
 
 
+def test_a_deployer_keeps_a_domain_but_adds_none():
+    shop, blog = ((("traefik.http.routers.a.rule", f"Host(`{name}.example.com`)"),) for name in ("shop", "blog"))
+    scene = Scene(labels=shop)
+    scene.grant("deploy")
+    scene.run("deploy", spec=to_json(scene.changed(user="nobody")))
+    for change in ({"labels": blog}, {"service_labels": blog}):
+        assert "it adds the domain blog.example.com" in scene.refusal("deploy", spec=to_json(scene.changed(**change)))
+
+
 # Revocation
 
 

@@ -12,8 +12,9 @@ from gary.core.io.effects import StopContainer
 from gary.core.io.io_requests import RequestIo, ServeSockets
 from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
+from gary.spec.domains import domain_labels
 from simulations.checkers.base import Checker
-from tests.simulations.support import cluster_of, replace_with_release, settled, soak
+from tests.simulations.support import cluster_of, deployed, replace_with_release, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -209,3 +210,18 @@ def test_prometheus_gets_each_replica_at_its_published_port_or_else_its_shared_a
     assert targets()[0::2] == [f"{address}:80" for address in shared]
     assert targets()[1::2] == [f"{row['address']}:19090" for row in answer["endpoints"]]
     assert (targets([9090], "default"), answer["unreported"]) == ([f"{address}:9090" for address in own], [])
+
+
+def test_a_domain_is_refused_while_another_application_has_it():
+    proxy, labels = Proxy(), tuple(sorted(domain_labels(["shop.example.com"], None).items()))
+    proxy.deploy(edge(), site(labels=labels))
+
+    def deploy(spec):
+        deployed(proxy.cluster, proxy.cluster.hosts[1], spec)
+        proxy.cluster.run(20.0)
+
+    with pytest.raises(CommandError, match="the application shop has it"):
+        deploy(site("blog", labels=labels))
+    deploy(site(labels=labels, replicas=1))
+    deploy(site())
+    deploy(site("blog", labels=labels))

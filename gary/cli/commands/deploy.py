@@ -21,7 +21,7 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import progress_message
+from gary.cli.terminal import print_stdout, progress_message
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -150,6 +150,7 @@ def deploy(
     from gary.cli.take_over import plan_take_over
     from gary.cli.unsaved_data import with_unsaved_data_warnings
     from gary.spec import to_json
+    from gary.spec.domains import declared_domains
 
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = read_application(choice, client(context))
@@ -201,4 +202,6 @@ def deploy(
                 wait_for_replication(client(context), answer, timeout_s)
             warn_about_networks(answer)
     if not as_json:
+        for service in found.spec.services:
+            print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
         print_host_loss(answer)

@@ -189,6 +189,7 @@ class Operator:
 
             spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
+        _check_domains(spec, present)
         *_, answer = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec})
         answer = _with_remarks(answer, warnings=warnings)
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
@@ -613,6 +614,18 @@ def _shared_deployments(spec: Mapping[str, Any]) -> list[tuple[str, Operation]]:
 def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:
     """Return ``answer`` with the ``remarks`` appended to its lists of the same names, such as ``warnings``."""
     return {**answer, **{kind: [*answer.get(kind, ()), *added] for kind, added in remarks.items() if added}}
+
+
+def _check_domains(spec: Mapping[str, Any], present: Mapping[str, Mapping[str, Any]]) -> None:
+    """Raise ``CommandError`` if ``spec`` adds a domain that another application has in a shared network."""
+    if taken := {name: apps for found in present.values() for name, apps in found.get("domains", {}).items() if apps}:
+        from gary.spec import from_json
+        from gary.spec.domains import declared_domains
+
+        for name in (name for service in from_json(spec).services for name in declared_domains(service)):
+            if name in taken and spec["name"] not in taken[name]:
+                message = f"cannot use the domain {name}: the application {taken[name][0]} has it"
+                raise CommandError(ErrorCode.NAME_TAKEN, message, "deploy that application without it first")
 
 
 def _with_network_remarks(

@@ -28,6 +28,7 @@ from gary.roles import Role
 from gary.runtime.base import is_helper_volume, volume_names
 from gary.shell_commands import shell_command
 from gary.spec import Backup, File, Payload, RuntimeName, Service, Spec, SpecError, from_json
+from gary.spec.domains import domains_in
 from gary.spec.external import PREFIX, external_files
 from gary.spec.host_data import application_directory, is_application_path, is_within, source_of
 from gary.spec.pinning import without_pins_and_restarts
@@ -171,6 +172,7 @@ def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: 
             yield f"it sets {_KEYS.get(field, field)}"
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
+    yield from (f"it adds the domain {name}" for name in sorted(_domains(spec) - _domains(old)))
     if here.upgrade.settled < formats.CONFINEMENT:
         yield from _ambiguous_volumes(old, spec)
 
@@ -255,6 +257,10 @@ def _ports_of_agents(here: CommandedNode, old: Spec, spec: Spec) -> Iterator[str
     for service in spec.services:
         for port, protocol in sorted(published_ports(service, reserved) - kept):
             yield f"the service {service.name} would publish port {port}/{protocol}, which Gary uses"
+
+
+def _domains(spec: Spec) -> set[str]:
+    return domains_in(label for service in spec.services for label in (*service.labels, *service.service_labels))
 
 
 def _ambiguous_volumes(old: Spec, spec: Spec) -> Iterator[str]:

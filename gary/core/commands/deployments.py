@@ -360,7 +360,7 @@ async def network(here: CommandedNode, command: Command, deployment: Deployment)
         raise CommandError(ErrorCode.CONFLICT, message, "'gary network ls' lists the networks")
     services = networks.shared_services(state, deployment.view())
     answer = {"name": deployment.name, "key": state.effective.instance, "services": services}
-    return {**answer, "has_proxy": state.has_proxy}
+    return {**answer, "has_proxy": state.has_proxy, "domains": networks.shared_domains(state)}
 
 
 # Writing a new generation. It is sent to other nodes only after it is on disk.

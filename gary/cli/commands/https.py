@@ -1,0 +1,81 @@
+"""``gary https``: deploy Traefik as an ordinary application, for the services that have a domain."""
+
+import json
+import tempfile
+from importlib.resources import files
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from gary import operations as ops
+from gary.cli.client import Client
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_stdout, wrapped
+from gary.host_and_port import split_address
+
+_INGRESS = "".join(f"\n      - {{target: {port}, published: {port}, mode: ingress}}" for port in (80, 443))
+
+
+@subcommand("gary https", "gary https --address 192.168.1.50", "gary https --print > edge.yaml")
+def https(
+    context: typer.Context,
+    address: Annotated[
+        str | None,
+        typer.Option(
+            metavar="IP",
+            help="An unused address in the hosts' subnet that follows the proxy. Default: all hosts accept clients.",
+        ),
+    ] = None,
+    prints: Annotated[
+        bool, typer.Option("--print", help="Only print the Compose file, to edit it and deploy it yourself.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Serve the services that have x-gary.domain over HTTPS.
+
+    Deploys Traefik as the application 'edge', on ports 80 and 443. It gets certificates from Let's Encrypt, whose
+    subscriber agreement you accept by that. If its host dies, it starts on another one with the same certificates.
+    """
+    from gary.cli.commands import deploy
+    from gary.spec.floating_addresses import checked_address
+
+    try:
+        address = None if address is None else checked_address(str(ip_address(address)))
+    except ValueError as error:
+        raise BadInput(f"invalid --address: {error}", hint="for a DNS name or a claim command, use --print") from error
+    if prints:
+        typer.echo(_compose_file(address), nl=False)
+        return
+    with tempfile.TemporaryDirectory() as directory:
+        (file := Path(directory, "edge.yaml")).write_text(_compose_file(address))
+        deploy.deploy.run(context, file, dry_run=dry_run, as_json=as_json)
+    if not as_json:
+        _print_records(client(context), address)
+
+
+def _compose_file(address: str | None) -> str:
+    ports = _INGRESS if address is None else ' ["80:80", "443:443"]'
+    entry = "entries: [node.platform.os == linux]" if address is None else f"address: {json.dumps(address)}"
+    return files("gary.cli").joinpath("https.yaml").read_text().replace(" PORTS", ports).replace("ENTRY", entry)
+
+
+def _print_records(agent: Client, address: str | None) -> None:
+    if address is None:
+        rows = (row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive")
+        places = [(split_address(row["address"])[0], f"  ({row['name']})") for row in rows]
+        outcome = (
+            "While a host is down, clients that try it wait for a timeout, and most browsers then try the next record. "
+            "Remove its record if it stays down."
+        )
+    else:
+        places, outcome = [(address, "")], "If the proxy's host dies, the address moves with the proxy."
+    print_stdout("", "Create these DNS records for each domain. Behind NAT, use the public addresses:")
+    print_stdout(*(f"  {'AAAA' if ':' in ip else 'A'} {ip}{host}" for ip, host in places), *wrapped(outcome))
+    print_stdout("Then add 'x-gary: {domain: shop.example.com}' to a service, and deploy it.")

@@ -1,0 +1,93 @@
+"""``x-gary.domain``, from a Compose file to Traefik's labels, and the file of ``gary https``."""
+
+import contextlib
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from typer.testing import CliRunner
+
+from gary.cli.app import app
+from gary.compose import ComposeErrors, load
+from gary.spec import Network
+from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in
+from gary.spec.routing_labels import label_remarks
+
+PORT = "traefik.http.services.gary_shop_example_com.loadbalancer.server.port"
+
+
+def parse(gary, top=(), others=(), **web):
+    services = {"web": {"image": "img", "x-gary": gary, **web}, **dict(others)}
+    return load(None, {}, text=json.dumps({"name": "shop", "services": services, **dict(top)}))
+
+
+def test_a_domain_adds_a_router_and_the_proxys_network_and_keeps_the_default_one():
+    spec = parse({"domain": ["Shop.Example.com.", "www.example.com"]}, labels={"own": "label"})
+    (web,) = spec.services
+    assert dict(web.labels) == {
+        "own": "label",
+        "traefik.enable": "true",
+        "traefik.http.routers.gary_shop_example_com.rule": "Host(`shop.example.com`)",
+        "traefik.http.routers.gary_www_example_com.rule": "Host(`www.example.com`)",
+    }
+    assert (web.networks, spec.networks) == (("default", "proxy"), (Network("proxy", external_name="proxy"),))
+    assert declared_domains(web) == ["shop.example.com", "www.example.com"]
+    assert label_remarks(spec, {})[1] == ["no proxy serves the domains of web yet; deploy one with 'gary https'"]
+
+
+@pytest.mark.parametrize(
+    ("declared", "joined"), [({"proxy": {}}, "proxy-2"), ({"front": {"name": "proxy", "external": True}}, "front")]
+)
+def test_a_network_of_the_file_is_used_only_if_it_is_the_proxys(declared, joined):
+    spec = parse({"domain": "shop.example.com"}, {"networks": declared})
+    assert spec.networks == (Network(joined, external_name="proxy"),)
+
+
+@pytest.mark.parametrize(
+    ("gary", "web", "port"),
+    [({}, {"ports": ["80:3000", "53/udp"]}, "3000"), ({"port": 81}, {"expose": [80, 81]}, "81"), ({}, {}, None)],
+)
+def test_the_port_is_the_given_or_the_only_one(gary, web, port):
+    assert dict(parse({"domain": "shop.example.com", **gary}, **web).services[0].labels).get(PORT) == port
+
+
+@pytest.mark.parametrize(
+    ("gary", "more", "reason"),
+    [
+        ({"domain": "https://shop.example.com"}, {}, "without https://"),
+        ({"domain": "a.com`) || Host(`b.com"}, {}, "invalid domain"),
+        ({"domain": "192.0.2.1"}, {}, "invalid domain"),
+        ({"domain": "*.example.com"}, {}, "wildcard"),
+        ({"domain": "bücher.example"}, {}, "xn--"),
+        ({"domain": []}, {}, "must not be empty"),
+        ({"port": 80}, {}, "only with a domain"),
+        ({"domain": "a.example"}, {"expose": [80, 81]}, "several ports"),
+        ({"domain": "a.example"}, {"network_mode": "host"}, "private network"),
+        ({"domain": "a.example"}, {"others": {"b": {"image": "i", "x-gary": {"domain": "a.example"}}}}, "already"),
+    ],
+)
+def test_a_domain_that_cannot_work_is_refused(gary, more, reason):
+    with pytest.raises(ComposeErrors, match=reason):
+        parse(gary, **more)
+
+
+@given(st.text() | st.from_regex(r"[a-zA-Z0-9.`-]{1,20}\.[a-z]{2,4}\n?", fullmatch=True))
+def test_an_accepted_domain_is_the_only_name_in_its_rule(written):
+    with contextlib.suppress(ValueError):
+        name = checked_domain(written)
+        assert domains_in(domain_labels([name], 80).items()) == {name} == {checked_domain(name)}
+
+
+@pytest.mark.parametrize(
+    ("options", "addresses", "ingress"), [([], (), 2), (["--address", "fd00::1"], ("fd00::1",), 0)]
+)
+def test_the_printed_file_is_valid(options, addresses, ingress):
+    printed = CliRunner().invoke(app, ["https", "--print", *options], catch_exceptions=False).stdout
+    (traefik,) = load(None, {}, text=printed, warn=pytest.fail).services
+    assert (traefik.floating_addresses, len(traefik.ingress)) == (addresses, ingress)
+
+
+def test_an_address_must_be_an_ip_address():
+    result = CliRunner().invoke(app, ["https", "--print", "--address", "a\nb: c"], catch_exceptions=False)
+    assert (result.exit_code, result.stdout, "invalid --address" in result.stderr) == (2, "", True)
