@@ -51,6 +51,7 @@ OTHERS = {
     "upgrade": 0,
     "invite": 0,
     "key shop": 0,
+    "https --address none": 2,
     "network ls": 0,
     "network create outer": 0,
     "network rm absent": 4,

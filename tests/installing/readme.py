@@ -9,5 +9,5 @@ from tests.engines.releases import REPOSITORY
 _TEXT = (REPOSITORY / "README.md").read_text()
 _FOR_HOSTS = re.search(r"## Start.*?```console\n(.*?)```", _TEXT, re.DOTALL)[1]
 
-SETUP, DEPLOY = (line[2:] for line in _FOR_HOSTS.splitlines() if line.startswith("$ gary "))
+SETUP, DEPLOY = re.findall(r"(?m)^\$ (gary (?:setup|deploy) .*?)(?: +#.*)?$", _FOR_HOSTS)
 FAILOVER = yaml.safe_load(re.search(r"two more lines.*?```yaml\n(.*?)```", _TEXT, re.DOTALL)[1])

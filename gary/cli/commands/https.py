@@ -14,7 +14,7 @@ from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_stdout, wrapped
+from gary.cli.terminal import print_document, print_stdout, wrapped
 from gary.host_and_port import split_address
 
 _INGRESS = "".join(f"\n      - {{target: {port}, published: {port}, mode: ingress}}" for port in (80, 443))
@@ -51,7 +51,7 @@ def https(
     except ValueError as error:
         raise BadInput(f"invalid --address: {error}", hint="for a DNS name or a claim command, use --print") from error
     if prints:
-        typer.echo(_compose_file(address), nl=False)
+        print_document(_compose_file(address))
         return
     with tempfile.TemporaryDirectory() as directory:
         (file := Path(directory, "edge.yaml")).write_text(_compose_file(address))

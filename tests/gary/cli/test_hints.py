@@ -24,7 +24,7 @@ REPOSITORY = Path(__file__).parents[3]
 COMMAND = re.compile(r"(?<![\w./-])gary ((?:--socket \S+ )?[a-z-][^'`;,:()|\n]*)")
 FLAG = re.compile(r"(?<![\w-])--?[a-z][a-z-]*")
 OTHER_PROGRAM_COMMAND = re.compile(
-    r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python|restic) [^';\n]*"
+    r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python|restic|wsl) [^';\n]*"
 )
 FIELD = re.compile(r"\{\w*\}|%[sd]")
 PROGRAMS = "docker|podman|sudo|chmod|chown|mkdir|rm|mv|cp|apt|pip|systemctl|journalctl|sysctl|modprobe|ufw|wireguard-go"
