@@ -3,10 +3,10 @@
 import statistics
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossip import Advertisement, Status, SwimConfig
+from gossip import Advertisement, Peer, Status, SwimConfig
 from gossip.digest import BUCKETS, bucket_of
 from gossip.messages import Buckets, Message, Records, Versions, Wanted
 from simulations.gossip_cluster import Agent
@@ -210,6 +210,7 @@ def test_an_answer_is_cut_into_pieces() -> None:
     duplication=st.floats(0, 0.5),
     steps=st.lists(st.tuples(st.sampled_from(["cut", "kill", "restart", "leave", "advertise"]), st.integers(1, 6))),
 )
+@example(seed=0, loss=0.0, duplication=0.0, steps=[*(("kill", number) for number in range(2, 7)), ("leave", 1)])
 def test_views_converge_once_the_network_faults_stop(
     seed: int, loss: float, duplication: float, steps: list[tuple[str, int]]
 ) -> None:
@@ -244,7 +245,7 @@ def disturb(network: Network, what: str, host: Agent, turn: int) -> None:
         network.kill(host)
     elif what == "restart":
         again = network.host(host.index, epoch=host.swim.incarnation.epoch + 1)
-        network.start(again, [other.swim.peers()[0] for other in network.hosts.values() if other.swim.peers()])
+        network.start(again, [Peer(each.node, each.address) for each in network.hosts.values() if each is not host])
     elif what == "advertise" and host.is_up:
         network.perform(host, host.swim.advertise(Advertisement((f"app{turn}",), b""), network.now))
     elif what == "leave" and host.is_up:
