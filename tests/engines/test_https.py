@@ -58,7 +58,9 @@ def test_every_host_serves_the_domains_also_with_late_dns_and_after_the_proxys_h
 
     with acme_server(hosts, client, address(three[1].number), tmp_path) as acme:
         build_traefik(three[0], acme, tmp_path / "image")
-        early = gary("deploy", str(hosts.write(site("shop", "shop.example.com", "www.example.com"))))
+        shop = str(hosts.write(site("shop", "shop.example.com", "www.example.com")))
+        planned, early = gary("deploy", shop, "--dry-run"), gary("deploy", shop)
+        assert (planned.exit_code, "https://" in planned.output) == (0, False)
         assert ("'gary https'" in early.talk, "web at https://www.example.com" in early.output) == (True, True)
         done = gary("https")
         print(done.output, done.talk)

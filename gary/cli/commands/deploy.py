@@ -202,6 +202,6 @@ def deploy(
                 wait_for_replication(client(context), answer, timeout_s)
             warn_about_networks(answer)
     if not as_json:
-        for service in found.spec.services:
+        for service in () if dry_run else found.spec.services:
             print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
         print_host_loss(answer)
