@@ -121,7 +121,9 @@ async def test_an_image_gives_back_the_space_of_deleted_data(
         host.directory.disk.wait_for_freed_space()
         await until(lambda: btrfs.commit(data) or image_bytes(host) < 1.2 * GIB)
         await host.restart()
-        shell(host.directory.disk.directory, f"umount groups; btrfs check {IMAGE} > /dev/null 2>&1")
+        # A closed host does not wait for the step of shrinking that it has begun.
+        shell(host.directory.disk.directory, "timeout 60 sh -c 'until umount groups; do sleep 0.2; done'")
+        shell(host.directory.disk.directory, f"btrfs check {IMAGE} > /dev/null 2>&1")
         await host.ask(OpenStore(STORE))
         await host.take("3")
         assert await holder.pull(host, "3", "2") < MIB
