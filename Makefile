@@ -255,10 +255,10 @@ lock: ## Update requirements.lock and requirements-agent.lock from pyproject.tom
 	$(PYTHON) -m venv --clear build/lock
 	build/lock/bin/pip install --quiet uv==0.13.15
 	$(LOCK) --all-extras --output-file requirements.lock $(ARGS)
-	cp requirements.lock requirements-agent.lock
-	$(LOCK) --output-file requirements-agent.lock
+	cp requirements.lock gary/packaging/requirements-agent.lock
+	$(LOCK) --output-file gary/packaging/requirements-agent.lock
 	@# Ubuntu 22.04 has Python 3.11.0rc1, for which its pip finds every comparison of python_full_version false.
-	sed -i s/python_full_version/python_version/g requirements-agent.lock
+	sed -i s/python_full_version/python_version/g gary/packaging/requirements-agent.lock
 
 clean: ## Remove the virtual environment, build output and caches
 	rm -rf $(VENV) build dist *.egg-info docs/extending/grpc/*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -1,6 +1,7 @@
 """The root of the ``gary`` command line: its global options. ``command_table`` lists the subcommands."""
 
 import os
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -90,6 +91,9 @@ def gary(
     if context.invoked_subcommand in _LINUX_COMMANDS and os.uname().sysname != "Linux":
         hint = "to use a cluster from this machine, pass --host ssh://USER@HOST to the other commands"
         fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Linux"], hint)
+    if context.invoked_subcommand in _LOCAL_COMMANDS and sys.version_info >= (3, 15):
+        hint = "install Gary with an older one: uv tool install --python 3.12 ."
+        fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Python 3.11 to 3.14"], hint)
     if hosts:
         context.with_resource(suggesting(shell_command("gary --host {}", ",".join(hosts))))
     elif context_name:

@@ -16,6 +16,10 @@ environment=$root/usr/lib/gary
 version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' "$code/gary/__init__.py")
 minor=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 architecture=$(dpkg --print-architecture)
+case $minor in
+3.1[1-4]) ;;
+*) echo "The agent needs Python 3.11 to 3.14, and $python is $minor. See docs/operating/installing.md." >&2; exit 1 ;;
+esac
 
 add_environment() {
     libraries=$environment/lib/python$minor/site-packages
@@ -44,10 +48,9 @@ use_python_of_debian() {
 }
 
 add_template() {
-    sed -e "/^@REFUSAL@\$/{r $packaging/debian/refusal" -e 'd}' "$packaging/debian/$1" |
-        sed -e "s/@VERSION@/$version/; s/@PYTHON@/$minor/g; s/@ARCHITECTURE@/$architecture/" \
-            -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE@/$(du -sk "$root" | cut -f1)/" \
-            > "$scratch/filled"
+    sed -e "s/@VERSION@/$version/; s/@PYTHON@/$minor/g; s/@ARCHITECTURE@/$architecture/" \
+        -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE@/$(du -sk "$root" | cut -f1)/" \
+        "$packaging/debian/$1" > "$scratch/filled"
     install -D -m "$2" "$scratch/filled" "$root/$3/$1"
 }
 
@@ -62,7 +65,7 @@ sed '1d; s|/usr/local/bin/|/usr/bin/|' "$packaging/gary.service" > "$root/lib/sy
 install -D -m 644 "$packaging/debian/copyright" "$root/usr/share/doc/gary/copyright"
 mkdir -p "$root/etc/gary"
 add_template control 644 DEBIAN
-for script in preinst postinst prerm postrm; do add_template "$script" 755 DEBIAN; done
+for script in postinst prerm postrm; do add_template "$script" 755 DEBIAN; done
 (cd "$root" && find lib usr -type f -exec md5sum {} + > DEBIAN/md5sums)
 dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$dist" >/dev/null
 echo "$dist/gary_${version}_$architecture.deb"

@@ -9,6 +9,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 REPOSITORY = Path(__file__).parents[2]
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
@@ -52,9 +53,26 @@ def test_make_suggests_uv_if_no_python_is_supported(tmp_path: Path, target: str,
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (14, False), (15, True)])
+@pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (14, False), (15, False)])
 def test_the_build_backend_suggests_uv_if_python_is_unsupported(minor: int, is_refused: bool) -> None:
     code = f"import sys, setuptools.build_meta; sys.version_info = (3, {minor}, 0)\n"
     code += f"from {PROJECT['build-system']['build-backend']} import build_editable, build_sdist, build_wheel"
     result = _run(sys.executable, "-c", code)
     assert (result.returncode != 0, FIX in result.stderr) == (is_refused, is_refused), result.stderr
+
+
+def test_a_checkout_of_git_for_windows_has_the_same_packages(tmp_path: Path) -> None:
+    settings = ("-c", "core.autocrlf=true", "-c", "core.symlinks=false")
+    files = _run("git", "ls-files", "gary/packaging", "gary/cli/setup").stdout.split()
+    assert _run("git", *settings, "checkout-index", f"--prefix={tmp_path}/", *files).returncode == 0
+    assert "gary/packaging/package.sh" in files
+    assert [name for name in files if b"\r" in (tmp_path / name).read_bytes() or (REPOSITORY / name).is_symlink()] == []
+
+
+@pytest.mark.parametrize(
+    ("laptop", "omitted"),
+    [({"python_version": "3.15"}, {"pynng", "automerge"}), ({"sys_platform": "darwin"}, {"cryptography"})],
+)
+def test_a_laptop_needs_no_library_that_has_no_wheel_for_it(laptop: dict[str, str], omitted: set[str]) -> None:
+    requirements = map(Requirement, PROJECT["project"]["dependencies"])
+    assert omitted.isdisjoint(each.name for each in requirements if not each.marker or each.marker.evaluate(laptop))

@@ -48,6 +48,7 @@ def test_a_booted_host_cannot_change_the_machines_kernel(debian: BootedHost) -> 
 def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: BootedHost) -> None:
     _refuses_without_its_python(debian)
     _installs(debian)
+    _keeps_its_python_through_a_distribution_upgrade(debian)
     _retries_until_it_can_start(debian)
     _serves_its_group_only(debian)
     _shares_its_mounts_and_stops_before_they_are_unmounted(debian)
@@ -57,7 +58,7 @@ def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: 
 
 
 def _refuses_without_its_python(debian: BootedHost) -> None:
-    assert "make package" in debian.run("! dpkg --force-depends --install /gary.deb")
+    assert "pre-depends on python3.1" in debian.run("! dpkg --install /gary.deb")
     assert not (debian.root / "usr/lib/gary").exists()
 
 
@@ -73,6 +74,18 @@ def _installs(debian: BootedHost) -> None:
     packed = debian.run(f"/usr/lib/gary/bin/python -Bc '{pack}' | tar -tz").split()
     assert {"gary/cli/setup/host.sh", "gary/packaging/package.sh"} <= set(packed), "an installed Gary can set up hosts"
     debian.run("gary simulate --nodes 3 --deployments 1 --for 5s --report run.html; grep -q Checks run.html")
+
+
+def _keeps_its_python_through_a_distribution_upgrade(debian: BootedHost) -> None:
+    """The next release has a python3 that no longer needs this version."""
+    python = debian.run("basename $(readlink /usr/lib/gary/bin/python)")
+    debian.run(f"""
+        mkdir -p /next/DEBIAN
+        printf '%s: %s\\n' Package python3 Version 9 Architecture all Maintainer - Description - > /next/DEBIAN/control
+        dpkg-deb --build /next /next.deb; {INSTALL} /next.deb
+        apt-mark auto {python}; apt-get autoremove --purge --yes; ! dpkg --purge {python}
+    """)
+    debian.run("gary --version")
 
 
 def _retries_until_it_can_start(debian: BootedHost) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.cli.command_table import MODULES
 from tests.engines.pythons import SUPPORTED, run_module, run_quick_tests, with_python, with_test_tools
 from tests.engines.requirement import require_programs
 
@@ -35,3 +36,12 @@ def test_all_locked_libraries_have_wheels_for_arm64_with(version: str, tmp_path:
     locked = ["--only-binary", ":all:", "--require-hashes", "--requirement", "requirements.lock"]
     run_module(with_python(version), *download, *locked)
     assert list(tmp_path.glob("automerge-*aarch64.whl"))
+
+
+def test_the_command_line_works_with_a_python_that_is_too_new_for_an_agent() -> None:
+    laptop = with_python("3.15")
+    assert "x-gary" in run_module(laptop, "gary", "https", "--print")
+    for command in MODULES.keys() - {"agent", "demo", "simulate"}:
+        assert "Usage" in run_module(laptop, "gary", command, "--help")
+    with pytest.raises(AssertionError, match="the agent command needs Python"):
+        run_module(laptop, "gary", "agent")

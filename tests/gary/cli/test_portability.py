@@ -15,7 +15,7 @@ from gary.cli.command_table import MODULES
 REPOSITORY = Path(__file__).parents[3]
 OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines")
 """The modules that only ``gary demo`` loads. ``gary agent`` and ``gary simulate`` do not import their code."""
-LINUX_MODULES = ("gary.syscalls", "ctypes", "pynng", "automerge", "aiodocker", "aiohttp")
+LINUX_MODULES = ("gary.syscalls", "ctypes", "pynng", "automerge", "aiodocker", "aiohttp", "cryptography")
 """The modules that call Linux, and the agent's libraries."""
 LINUX_ATTRIBUTES = re.compile(
     r"(os|socket|select|signal|fcntl|time|resource|mmap|termios)\.("
