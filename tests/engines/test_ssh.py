@@ -34,6 +34,7 @@ pytestmark = pytest.mark.engine
 
 PATIENCE_S = 30.0
 NO_FORWARDING_PORT = 2222
+NO_COMMANDS_PORT = NO_FORWARDING_PORT + 1
 SOCKET = "/run/gary/agent.sock"
 
 
@@ -146,6 +147,7 @@ def shared(engines: Cluster) -> Iterator[Scene]:
         for host in (first, second, bare):
             servers.enter_context(ssh.serving(host, settings="KexAlgorithms curve25519-sha256"))
         servers.enter_context(ssh.serving(first, NO_FORWARDING_PORT, "AllowStreamLocalForwarding no"))
+        servers.enter_context(ssh.serving(first, NO_COMMANDS_PORT, "DisableForwarding yes\nForceCommand /bin/false"))
         yield Scene(engines, ssh, Path(home), first, second, bare, laptop, frozenset(laptop.machine.processes()))
     engines.reset()
     engines.is_used = False
@@ -209,7 +211,7 @@ def test_a_laptop_deploys_its_own_files_and_another_key_gets_access_with_the_pri
         ("ssh://stranger@h1", "", ["Permission denied", "authorized_keys", "ssh stranger@h1 true"]),
         ("ssh://h1", "UserKnownHostsFile /dev/null", ["Host key verification failed", "known_hosts"]),
         ("ssh://h1:23", "", ["Connection refused", "ssh -p 23 h1 true"]),
-        (f"ssh://h1:{NO_FORWARDING_PORT}", "", ["does not allow forwarding", "AllowStreamLocalForwarding"]),
+        (f"ssh://h1:{NO_COMMANDS_PORT}", "", ["sshd cannot open", "AllowStreamLocalForwarding"]),
         ("ssh://h3", "", [f"no agent is listening on {SOCKET}", "systemctl start gary"]),
         ("as guest", "", [f"the user {GUEST} has no permission", "log in as root"]),
         ("ssh://h1", "Nonsense yes", ["Bad configuration option: nonsense"]),
@@ -222,6 +224,20 @@ def test_a_failure_to_connect_names_its_cause_and_a_fix(
     done = scene.gary("--host", url(scene.first, GUEST) if host == "as guest" else host, "nodes")
     assert done.exit_code == 3, done
     assert [text for text in expected if text not in done.talk] == [], done.talk
+
+
+def test_a_server_that_forwards_no_socket_is_used_through_commands(scene: Scene) -> None:
+    host, text = ("-H", f"ssh://h1:{NO_FORWARDING_PORT}"), "x" * 1_000_000
+    web = {"image": IMAGE, "command": ["sleep", "100000"], "stop_signal": "KILL"}
+    (file := scene.home / "relayed.yaml").write_text(json.dumps({"name": "relayed", "services": {"web": web}}))
+    scene.succeeds(*host, "deploy", str(file))
+    assert scene.succeeds(*host, "exec", "-i", "relayed/web", "--", "cat", stdin=text) == text
+    with scene.at_terminal(*host, "events", "-f") as terminal:
+        terminal.expect("relayed")
+        terminal.type("\x03")
+        assert "Traceback" not in terminal.expect("exit code")
+        scene.eventually_clean()
+    scene.succeeds(*host, "remove", "relayed")
 
 
 @pytest.mark.soak

@@ -12,7 +12,7 @@ from gary.cli.client import Answer, Client, UnixConnection, decoded
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.remote.addresses import SshAddress
 from gary.cli.remote.context_check import check_member
-from gary.cli.remote.diagnosis import no_agent_error
+from gary.cli.remote.diagnosis import no_forwarding_error, unforwarded_socket
 from gary.cli.remote.tunnel import Tunnel
 from gary.cli.terminal import print_stderr
 from gary.operations import Operation, Trait
@@ -96,11 +96,13 @@ class RemoteClient(Client):
             try:
                 versions = ((path, _version_at(path, timeout_s)) for path in tunnel.sockets.values())
                 found, version = next((each for each in versions if each[1] is not None), (None, None))
+                if found is None or version is None:
+                    found = tunnel.relay(path := unforwarded_socket(tunnel))
+                    if (version := _version_at(found, timeout_s)) is None:
+                        raise no_forwarding_error(host, path)
             except TimeoutError as error:
                 message = f"the agent at {host.written} did not respond within {timeout_s} s"
                 raise AgentUnreachable(message, "check the agent's log on that host") from error
-            if found is None or version is None:
-                raise no_agent_error(tunnel)
             if self._context:
                 check_member(self._context, host.written, version, Client(found, self._key_file, LAST_TIMEOUT_S))
             self._tunnel, self._socket_path = tunnel, found

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.remote.addresses import STANDARD_SOCKETS
+from gary.cli.remote.addresses import STANDARD_SOCKETS, SshAddress
 from gary.cli.remote.tunnel import Tunnel
 from gary.shell_commands import shell_command
 
@@ -30,15 +30,27 @@ _ALLOW_FORWARDING: Final = (
 )
 
 
-def no_agent_error(tunnel: Tunnel) -> AgentUnreachable:
-    """Return the error for a tunnel in which the host has closed the connections to all sockets."""
-    address = tunnel.address
-    failed, paths = f"cannot connect to the agent at {address.written}", " or ".join(address.sockets)
-    output = tunnel.run_script(shell_command("set -- {}", address.sockets) + _SCRIPT)
+def unforwarded_socket(tunnel: Tunnel) -> str:
+    """For a tunnel in which the host has closed all connections, return the socket that the user can open there.
+
+    Raises ``AgentUnreachable`` with the cause if there is none.
+    """
+    output = tunnel.run_script(shell_command("set -- {}", tunnel.address.sockets) + _SCRIPT)
     # The user's shell may print other lines when it starts.
-    match next((line.split()[1:] for line in output.splitlines() if line.startswith("gary-socket ")), []):
-        case ["usable", path, *_]:
-            return AgentUnreachable(f"{failed}: sshd does not allow forwarding to {path}", _ALLOW_FORWARDING)
+    found = next((line.split()[1:] for line in output.splitlines() if line.startswith("gary-socket ")), [])
+    if found[:1] == ["usable"] and found[-1] in tunnel.sockets:
+        return found[-1]
+    raise _no_agent_error(tunnel.address, found)
+
+
+def no_forwarding_error(address: SshAddress, path: str) -> AgentUnreachable:
+    cause = f"sshd does not allow forwarding to {path}, and python3 on the host cannot relay it"
+    return AgentUnreachable(f"cannot connect to the agent at {address.written}: {cause}", _ALLOW_FORWARDING)
+
+
+def _no_agent_error(address: SshAddress, found: list[str]) -> AgentUnreachable:
+    failed, paths = f"cannot connect to the agent at {address.written}", " or ".join(address.sockets)
+    match found:
         case ["denied", path, user, *group]:
             fix = "give the user access with the agent settings 'socket' and 'socket_group'"
             if path == STANDARD_SOCKETS[0]:

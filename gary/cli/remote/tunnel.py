@@ -17,6 +17,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -97,11 +98,19 @@ class Tunnel:
     def close(self) -> None:
         self._cleanup.close()
 
-    def start(self, command: str) -> subprocess.Popen[bytes]:
+    def start(self, command: str, *, survives_ctrl_c: bool = False) -> subprocess.Popen[bytes]:
         """Start a command line on the host without another login. Its three streams are pipes."""
         pipe = subprocess.PIPE
         ssh = ["ssh", *self._master, "-T", *self.address.arguments, command]
-        return subprocess.Popen(ssh, stdin=pipe, stdout=pipe, stderr=pipe)
+        return subprocess.Popen(ssh, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=survives_ctrl_c)
+
+    def relay(self, path: str) -> Path:
+        """Return a local socket that leads to one of ``sockets`` through commands, instead of being forwarded."""
+        from gary.cli.remote.stdio_relay import StdioRelay
+
+        local = self.sockets[path].with_name("relay.sock")
+        self._cleanup.callback(StdioRelay(local, path, partial(self.start, survives_ctrl_c=True)).close)
+        return local
 
     def stop_sharing(self) -> None:
         """Make later commands log in again. The user's master connection keeps the sessions that it has."""
@@ -149,7 +158,9 @@ def _log_in(
                 return process
             time.sleep(_POLL_INTERVAL_S)
     _stop(process, guard)
-    raise _login_error(address, log.read_text(errors="replace") if log.exists() else "", process.returncode)
+    raise _login_error(
+        address, _settings(address), log.read_text(errors="replace") if log.exists() else "", process.returncode
+    )
 
 
 def _start(arguments: Sequence[str], guard: subprocess.Popen[str], *, may_prompt: bool) -> subprocess.Popen[bytes]:
@@ -229,17 +240,25 @@ def _ssh(
         raise AgentUnreachable(message, "install the OpenSSH client (Debian: apt install openssh-client)") from error
 
 
-def _login_error(address: SshAddress, log: str, exit_code: int) -> AgentUnreachable:
+def _login_error(address: SshAddress, settings: Mapping[str, str], log: str, exit_code: int) -> AgentUnreachable:
     """Return the error for an ``ssh`` that has exited. Only its text tells the causes apart."""
     lines = [line.strip() for line in log.splitlines() if line.strip()] or [f"ssh exited with code {exit_code}"]
     reason, fix = lines[-1].removeprefix("ssh: "), "check the address, and that the host is up and runs sshd"
     if "Permission denied (" in log or "Too many authentication failures" in log:
         fix = "check the user name, and add your SSH key to that user's authorized_keys (ssh-copy-id does that)"
     elif "REMOTE HOST IDENTIFICATION HAS CHANGED" in log:
-        reason, fix = "the host's SSH key has changed", "find out why before you replace the key in known_hosts"
+        forget = _command_to_forget_key(settings)
+        reason, fix = "the host's SSH key has changed", f"only if you have reinstalled the host, run '{forget}'"
     elif "Host key verification failed" in log:
         fix = "add the host's SSH key to known_hosts, for example by logging in once"
     return AgentUnreachable(f"cannot connect to {address.written}: {reason}", f"{fix}; {_try_ssh(address)}")
+
+
+def _command_to_forget_key(settings: Mapping[str, str]) -> str:
+    host, port = settings.get("hostname", ""), settings.get("port", "22")
+    name = settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
+    file = Path(settings.get("userknownhostsfile", "~/.ssh/known_hosts").partition(" ")[0]).expanduser()
+    return shell_command("ssh-keygen -f {} -R {}", file, name)
 
 
 def _try_ssh(address: SshAddress) -> str:
