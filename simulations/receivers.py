@@ -29,6 +29,7 @@ class Receivers:
     def __init__(self) -> None:
         self.received: list[Received] = []
         self.unreachable: set[str] = set()
+        self.send_s = SEND_S
 
     def answer(self, host: Host, request: NotificationRequest[Any], now: float) -> tuple[float, object]:
         """Return how long the request takes, and its result."""
@@ -38,6 +39,6 @@ class Receivers:
             case SendMessage(url) if self.unreachable & {url, host.name}:
                 return SEND_TIMEOUT_S, IoFailure("no response")
             case SendMessage(url, message):
-                self.received.append(Received(now + SEND_S, url, host.name, message))
-                return SEND_S, None
+                self.received.append(Received(now + self.send_s, url, host.name, message))
+                return self.send_s, None
         return 0.0, [DiskSpace("/", int(host.free_disk_share * DISK_BYTES), DISK_BYTES)]

@@ -22,6 +22,7 @@ class Letter:
     to: str
     title: str
     body: str
+    fields: dict[str, object] = field(default_factory=dict, repr=False)
 
 
 @dataclass
@@ -47,7 +48,7 @@ class _Webhook(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))) or "{}")
         text = body.get("message") or body.get("content") or body.get("text", "")  # As Discord and Mattermost have it.
-        self.server.inbox.letters.append(Letter(time.monotonic(), self.path, body.get("title", ""), text))
+        self.server.inbox.letters.append(Letter(time.monotonic(), self.path, body.get("title", ""), text, body))
         self.send_response(self.server.inbox.status, self.path)
         self.send_header("Content-Length", str(len(self.path)))
         self.end_headers()

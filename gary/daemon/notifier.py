@@ -6,6 +6,7 @@ their errors and logs, so only status codes and the system's own error texts are
 
 from __future__ import annotations
 
+import copy
 import json
 import logging
 import os
@@ -15,6 +16,7 @@ import smtplib
 import ssl
 import sys
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -40,6 +42,7 @@ _CHATS = (*_UNESCAPED_CHATS, "Zulip", "Rocket.Chat", "Slack", "Matrix", "Telegra
 _MENTION = re.compile(r"(?<!\w)@|@(?=everyone|here|room)")
 _MARKUP = re.compile(r"[\\`*_~|\[\]<>#]")
 REQUEST_TIMEOUT_S = 15.0
+REQUESTS_AT_ONCE = 10
 LIFETIME_S = 60
 """The agent kills this process much earlier, unless the agent has died."""
 
@@ -62,14 +65,24 @@ class _Cause(logging.Handler):
 
 def run(job: Mapping[str, Any]) -> str:
     """Do the job, and return the error or an empty string."""
-    url, message = job["url"], job.get("message")
+    url, message = job["url"], job.get("message") or {}
     try:
         service = _service_for(url, is_heartbeat=job["is_heartbeat"])
     except InvalidUrl as error:
         return str(error)
     if job["action"] == "check":
         return ""
-    return _send_to_web(url, message) if service is None else _send_to_service(service, job["message"])
+    if service is None:
+        return _send_to_web(url, message)
+    cause, log = _Cause(), logging.getLogger("apprise")
+    log.setLevel(logging.DEBUG)
+    log.addHandler(cause)
+    if parts := message.get("parts"):
+        with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
+            is_sent = all(list(pool.map(lambda part: _send_incident(service, part), parts)))
+    else:
+        is_sent = _send_to_service(service, message)
+    return "" if is_sent else cause.text or "the service did not accept the message"
 
 
 def _service_for(url: str, *, is_heartbeat: bool) -> NotifyBase | None:
@@ -102,15 +115,18 @@ def _parse(url: str) -> NotifyBase | None:
     return Apprise.instantiate(parts, AppriseAsset(app_id="Gary", app_desc="Gary", app_url="", image_url_mask=""))
 
 
-def _send_to_service(service: NotifyBase, message: Mapping[str, Any]) -> str:
+def _send_to_service(service: NotifyBase, message: Mapping[str, Any]) -> bool:
     from apprise import Apprise
 
-    cause, log = _Cause(), logging.getLogger("apprise")
-    log.setLevel(logging.DEBUG)
-    log.addHandler(cause)
     title, body = _as_text(service, message["title"], message["body"])
-    is_sent = Apprise(service).notify(body, title, _type_of(message), body_format="text")
-    return "" if is_sent else cause.text or "the service did not accept the message"
+    return bool(Apprise(service).notify(body, title, _type_of(message), body_format="text"))
+
+
+def _send_incident(pagerduty: NotifyBase, message: Mapping[str, Any]) -> bool:
+    """Open the incident of one problem, or resolve it."""
+    own: Any = copy.copy(pagerduty)
+    own.action, own.dedup = "trigger" if message["is_alarm"] else "resolve", message["key"]
+    return _send_to_service(own, message)
 
 
 def _as_text(service: NotifyBase, title: str, body: str) -> tuple[str, str]:
@@ -127,9 +143,9 @@ def _as_text(service: NotifyBase, title: str, body: str) -> tuple[str, str]:
     return title, body
 
 
-def _send_to_web(url: str, message: Mapping[str, Any] | None) -> str:
+def _send_to_web(url: str, message: Mapping[str, Any]) -> str:
     """Post a message in the form of Apprise's ``json://``, or get the URL for a heartbeat."""
-    body = message and {"title": message["title"], "message": message["body"], "type": _type_of(message)}
+    body = {"title": message["title"], "message": message["body"], "type": _type_of(message)} if message else None
     try:
         with requests.request(
             "POST" if body else "GET", url, json=body, timeout=REQUEST_TIMEOUT_S, allow_redirects=False, stream=True

@@ -10,6 +10,7 @@ import pytest
 
 from gary import operations as ops
 from gary.core.notifications import manager
+from gary.core.notifications.io_requests import SEND_TIMEOUT_S
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.host_faults import HostFault
@@ -17,6 +18,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import BackupMethod, FailureAction, Healthcheck, Partition, Update
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
+from gossip import SwimConfig
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.receivers import Received
@@ -94,6 +96,44 @@ def test_a_lost_host_makes_one_message_within_30_s_and_one_when_it_is_back(clust
     assert phone.during(QUIET_S) == []
     cluster.start(host)
     assert phone.during(QUIET_S) == [f"Resolved: {host.name} is down"]
+
+
+def test_a_message_that_takes_longer_than_a_turn_is_sent_once(cluster: Cluster) -> None:
+    phone, host, cluster.receivers.send_s = Phone(cluster), cluster.hosts[2], 18.0
+    cluster.kill(host)
+    assert phone.during(QUIET_S) == [f"{host.name} is down"]
+
+
+def test_pagerduty_gets_the_same_key_when_a_problem_begins_and_ends(cluster: Cluster) -> None:
+    phone, host = Phone(cluster, "pagerduty://key@token"), cluster.hosts[2]
+    for change in (cluster.kill, cluster.start):
+        change(host)
+        cluster.run(QUIET_S)
+    (begun,), (ended,) = (each.message.parts for each in phone.unread())
+    assert (begun.is_alarm, ended.is_alarm, len(begun.key), ended.key) == (True, False, 32, begun.key)
+
+
+def test_a_replaced_host_is_expelled_by_the_id_in_the_hint_which_ends_its_alarm(cluster: Cluster) -> None:
+    phone, (first, _, lost) = Phone(cluster), cluster.hosts
+    id = lost.node[:8]
+    cluster.kill(lost)
+    assert phone.during(QUIET_S) == [f"{lost.name} is down"]
+    (new := cluster.add()).name = lost.name
+    cluster.start(new)
+    cluster.join(new, first)
+    cluster.run(30.0)
+    hint = error_in(cluster.command(new, "expel", {"node": lost.name}).error).hint
+    assert hint.endswith(f"{id} at {lost.address}")
+    cluster.answer(new, "expel", {"node": id})
+    assert phone.during(QUIET_S) == [f"Resolved: {lost.name} is down"]
+
+
+def test_the_alarm_of_a_lost_host_ends_when_the_cluster_forgets_it() -> None:
+    cluster = cluster_of(3, 1, swim=SwimConfig(forget_after_s=200.0))
+    phone, lost = Phone(cluster), cluster.hosts[2]
+    cluster.kill(lost)
+    assert phone.during(200.0) == [f"{lost.name} is down"]
+    assert phone.during(QUIET_S) == [f"Resolved: {lost.name} is down"]
 
 
 def test_the_end_is_told_although_the_sender_has_died(cluster: Cluster) -> None:
@@ -267,6 +307,7 @@ def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -
     cluster.kill(home)
     killed_at, successor = cluster.clock.now, it.until_served(but=home)
     down_s = cluster.clock.now - killed_at
+    assert phone.next(30.0).startswith(f"{home.name} is down")
     found = re.search(
         r"shop/web/1 failed over and lost up to (\d+) s of writes to disk \((\d+) s if (.*) kept running\)\n(.*) at ",
         phone.until("failed", 60.0),
@@ -375,7 +416,7 @@ def test_the_next_node_sends_if_the_first_cannot_reach_the_receiver(cluster: Clu
     phone, (first, second, lost) = Phone(cluster), by_turn(cluster)
     cluster.receivers.unreachable.add(first.name)
     cluster.kill(lost)
-    assert phone.next(30.0).endswith(second.name)
+    assert phone.next(30.0 + SEND_TIMEOUT_S).endswith(second.name)
     cluster.receivers.unreachable.clear()
     assert phone.during(QUIET_S) == []
 

@@ -86,6 +86,8 @@ async def test(here: CommandedNode, command: Command) -> Json:
 
 
 async def merge_notices(here: CommandedNode, command: Command) -> Json:
+    if here.notifications is not None and isinstance(id := command.arguments.get("sending"), str):
+        here.notifications.note_sending(id)
     try:
         return {
             "accepted": here.notifications is not None and here.notifications.merge(command.asker, command["notices"])

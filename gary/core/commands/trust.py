@@ -115,7 +115,7 @@ async def expel(here: CommandedNode, command: Command) -> Json:
         raise CommandError(
             ErrorCode.REFUSED,
             message,
-            "run 'gary leave' to remove this node from the cluster, or expel it from another node",
+            _dead_nodes(here) or "run 'gary leave' to remove this node from the cluster, or expel it from another node",
         )
     require_ca_key(here, but_not=node)
     known = here.standing.ledger.expulsions.get(node)
@@ -143,7 +143,17 @@ def _find_node(here: CommandedNode, wanted: str) -> NodeId:
     nodes += (member.node for member in here.swim.members())
     names = {node: here.cluster.display_name(node) for node in nodes}
     names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
-    return find_node(wanted, names)
+    try:
+        return find_node(wanted, names)
+    except CommandError as error:
+        raise CommandError(error.code, error.message, _dead_nodes(here) or error.hint) from error
+
+
+def _dead_nodes(here: CommandedNode) -> str:
+    """List the dead nodes for a hint. A node that has joined since their death does not know their names."""
+    addresses = {**here.enrolment.peers, **{member.node: member.address for member in here.swim.members()}}
+    dead = [f"{node[:8]} at {addresses[node]}" for node in here.cluster.away() if node in addresses]
+    return f"to expel a dead node, give its ID: {listed(dead)}" if dead else ""
 
 
 # Root CA rotation

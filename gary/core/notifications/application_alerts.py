@@ -12,9 +12,9 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.health.problems import Problem, of_group, on_one_node, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
-from gary.core.notifications.host_alerts import PLANNED_S, patience_for
+from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
-from gary.core.notifications.notices import REMEMBERED_S, Alert, Kind, Subject
+from gary.core.notifications.notices import REMEMBERED_S, TURN_S, Alert, Kind, Subject
 from gary.identity import DeploymentId, NodeId
 from gary.problem_codes import ProblemCode
 from gary.reasons import describe
@@ -23,6 +23,8 @@ from gary.shell_commands import shell_command
 LASTING_S = 60.0
 """What Gary repairs within this time is not reported."""
 PILED_S = 300.0
+FAILOVER_S = LOST_S + TURN_S
+"""A failover is told after its cause, the loss of a host, which another node may report."""
 ROLLBACK_S = 5.0
 """The alert about a failed update waits this long, so that it can tell of the rollback."""
 
@@ -137,4 +139,6 @@ def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[
             title = f"{state.name}/{entry.slots[0]} failed over and lost up to {lost}"
             time = f"{at_s // 3600 % 24:02}:{at_s // 60 % 60:02}:{at_s % 60:02} UTC"
             detail = f"{here.cluster.display_name(home)} took over from {here.cluster.display_name(former)} at {time}."
-            yield Alert(Subject(Kind.FAILOVER, id, home, f"{entry.group} {at_s}"), title, detail, _status(state))
+            yield Alert(
+                Subject(Kind.FAILOVER, id, home, f"{entry.group} {at_s}"), title, detail, _status(state), FAILOVER_S
+            )

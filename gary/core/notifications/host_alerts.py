@@ -46,7 +46,10 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
     is_offline = HostFault.STATE_UNWRITABLE in cluster.faults.get(here.node, ())
     for node in cluster.away():
         if node not in gone and (cluster.knows(node) or not is_offline):
-            detail = "Other hosts take over what they can. Check its power, its network and its agent."
+            detail = (
+                "Other hosts take over what they can. Check its power, its network and its agent. If it is lost, "
+                "give a new host its name, and add that with 'gary setup'."
+            )
             patience_s = math.inf if cluster.is_drained(node) else patience_for(here, node)
             yield Alert(
                 Subject(Kind.LOST, "", node),

@@ -12,11 +12,17 @@ SEND_TIMEOUT_S = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """Plain text for a person. ``is_alarm`` is false for good news."""
+    """Plain text for a person. ``is_alarm`` is false for good news.
+
+    ``parts`` has one message for each problem, for a receiver that keeps incidents. Its ``key`` is the same when the
+    problem begins and when it ends.
+    """
 
     title: str
     body: str
     is_alarm: bool
+    parts: tuple[Message, ...] = ()
+    key: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from gary import formats
@@ -25,6 +26,7 @@ from gary.core.notifications.notices import (
     encode_notice,
     is_expired,
     message_of,
+    messages_by_problem,
     notice_of,
 )
 from gary.core.stored.stored_records import put_notices, unpack
@@ -45,6 +47,8 @@ ATTEMPTS_MAX = 288
 """A node gives up on its news after about a day."""
 NOTICES_MAX = 4096
 """The limit for each receiver."""
+INCIDENTS_AT_ONCE = 50
+"""PagerDuty gets a request for each problem, and accepts about 120 in a minute."""
 SHARED_AT_ONCE = 128
 SHARE_TIMEOUT_S = 5.0
 
@@ -56,11 +60,14 @@ class Delivery:
     """What one receiver was told by any node, and this node's attempts to reach it. ``error`` is that of the last.
 
     ``told_at``: when this node last heard of a message. At first, peers need time to share their notices.
+    ``busy_at``: see ``due_at``. ``waiting``: the nodes whose turns follow while this node makes its first attempt.
     """
 
     receiver: Receiver
     told_at: float
     told: dict[Subject, Notice] = field(default_factory=dict)
+    busy_at: float = -math.inf
+    waiting: Sequence[NodeId] = ()
     is_sending: bool = False
     failures: int = 0
     retry_at: float = 0.0
@@ -116,6 +123,11 @@ class NotificationManager:
                 delivery.told_at = here.clock.now
         return len(valid) == len(notices)
 
+    def note_sending(self, id: str) -> None:
+        """A peer's message to the receiver ``id`` is slow, and this node would repeat it if it took its turn."""
+        if id in self.deliveries:
+            self.deliveries[id].busy_at = self._node.clock.now
+
     def _record(self, delivery: Delivery, subject: Subject, notice: Notice) -> None:
         delivery.told[subject] = notice
         if len(delivery.told) > NOTICES_MAX:
@@ -138,10 +150,13 @@ class NotificationManager:
             )
             gone = host_alerts.gone_nodes(here)
             self._sightings.update(self._find_alerts(), (each for each in told if self._can_judge(each, gone)), now)
+        for id, delivery in self.deliveries.items():
+            for node in delivery.waiting:
+                here.tasks.start(self._tell(node, {"notices": [], "sending": id}))
         for delivery in (each for each in deliveries if not each.is_sending):
             if not (news := self._sightings.news(delivery.told, now)):
                 delivery.failures, delivery.retry_at = 0, now
-            elif now >= max(delivery.retry_at, due_at(news, delivery.told_at, self._turn)):
+            elif now >= max(delivery.retry_at, due_at(news, delivery.told_at, self._turn, delivery.busy_at)):
                 here.tasks.start(self._send(delivery, news))
         self._save_and_share()
 
@@ -234,8 +249,10 @@ class NotificationManager:
             return True
         if subject.kind == Kind.DISK and subject.node == here.node:
             return self._disks is not None
-        is_visible = subject.kind != Kind.DISK and subject.node in here.cluster.alive
-        return is_visible or subject.node in gone
+        if subject.node in here.cluster.alive:
+            return subject.kind != Kind.DISK
+        # Nobody can expel a node that gossip has forgotten, so its alarm must end with that.
+        return subject.node in gone or subject.node not in here.cluster.away()
 
     def _measure_disks(self) -> None:
         def measured(disks: Sequence[DiskSpace] | None) -> None:
@@ -254,8 +271,20 @@ class NotificationManager:
 
     async def _send(self, delivery: Delivery, news: Sequence[News]) -> None:
         here = self._node
-        message = message_of(news, delivery.told, here.cluster.display_name(here.node))
-        if not await self._attempt(delivery, SendMessage(delivery.receiver.url, message)):
+        sender, keeps_incidents = (
+            here.cluster.display_name(here.node),
+            delivery.receiver.url.lower().startswith("pagerduty:"),
+        )
+        news = news[:INCIDENTS_AT_ONCE] if keeps_incidents else news
+        message = message_of(news, delivery.told, sender)
+        if keeps_incidents:
+            message = replace(message, parts=messages_by_problem(news, delivery.told, sender))
+        if not delivery.failures:
+            audience = {node for each in news for node in self._audience(each.subject)}
+            delivery.waiting = sorted(node for node in audience if node > here.node)
+        is_sent = await self._attempt(delivery, SendMessage(delivery.receiver.url, message))
+        delivery.waiting = ()
+        if not is_sent:
             delivery.failures += 1
             delivery.retry_at = here.clock.now + RETRY.nth(delivery.failures)
             if delivery.failures < ATTEMPTS_MAX:
@@ -305,16 +334,19 @@ class NotificationManager:
         self._is_saving = False
 
     async def _share(self, peer: tuple[NodeId, int], rows: _Rows) -> None:
-        here, (node, _) = self._node, peer
-        self._sharing.add(node)
+        self._sharing.add(peer[0])
+        if await self._tell(peer[0], {"notices": _encoded(rows)}):
+            self._shared.get(peer, {}).update(rows)
+        self._sharing.discard(peer[0])
+
+    async def _tell(self, node: NodeId, arguments: dict[str, object]) -> bool:
+        """Return whether ``node`` has accepted the notices."""
         try:
-            reply = await here.tasks.call(node, ops.SHARE_NOTICES, {"notices": _encoded(rows)}, SHARE_TIMEOUT_S)
+            reply = await self._node.tasks.call(node, ops.SHARE_NOTICES, arguments, SHARE_TIMEOUT_S)
         except CommandError:
-            here.counters["notices_unshared"] += 1
-        else:
-            if reply.get("accepted") is True:
-                self._shared.get(peer, {}).update(rows)
-        self._sharing.discard(node)
+            self._node.counters["notices_unshared"] += 1
+            return False
+        return reply.get("accepted") is True
 
 
 def _encoded(rows: _Rows) -> list[object]:

@@ -7,10 +7,11 @@ and take turns: a node sends only if those before it have not, because they are 
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -128,13 +129,18 @@ class Sightings:
         return [each for each in found if each.since <= now]
 
 
-def due_at(news: Iterable[News], last_message_at: float, turn_of: Callable[[Subject], int]) -> float:
-    """Return when this node sends all of ``news``, unless another does first. The first node's turn is 0."""
+def due_at(
+    news: Iterable[News], last_message_at: float, turn_of: Callable[[Subject], int], busy_at: float = -math.inf
+) -> float:
+    """Return when this node sends all of ``news``, unless another does first. The first node's turn is 0.
+
+    ``busy_at``: when another node last said that it is still sending.
+    """
 
     def of(each: News) -> float:
         turn = 0 if each.alert is not None and each.alert.is_local else turn_of(each.subject)
         pause_s = PAUSE_S if each.subject.deployment or each.alert is None else HOST_PAUSE_S
-        return max(each.since + GATHER_S, last_message_at + pause_s) + turn * TURN_S
+        return max(each.since + GATHER_S, last_message_at + pause_s, busy_at) + turn * TURN_S
 
     return min(map(of, news), default=math.inf)
 
@@ -177,6 +183,11 @@ def message_of(news: Sequence[News], told: Notices, sender: str) -> Message:
     more = f" (and {len(others)} other problem{'s' * (len(others) > 1)})" if others else ""
     title = f"{'' if titles else 'Resolved: '}{first}{more}"
     return Message(title, "\n\n".join([*parts, f"Sent by Gary on {printable(sender)}"]), bool(titles))
+
+
+def messages_by_problem(news: Sequence[News], told: Notices, sender: str) -> tuple[Message, ...]:
+    keys = (hashlib.blake2b("/".join(each.subject).encode(), digest_size=16).hexdigest() for each in news)
+    return tuple(replace(message_of([each], told, sender), key=key) for each, key in zip(news, keys, strict=True))
 
 
 def _listed(titles: Sequence[str]) -> list[str]:

@@ -68,6 +68,25 @@ def test_a_message_goes_to_the_thread_in_a_discord_webhook(monkeypatch: pytest.M
     assert inbox.letters[0].to.endswith("?thread_id=42")
 
 
+def test_pagerduty_gets_an_incident_for_each_problem_and_its_resolution(monkeypatch: pytest.MonkeyPatch) -> None:
+    from apprise.plugins import pagerduty
+
+    parts = [MESSAGE | {"key": "a"}, MESSAGE | {"key": "b", "is_alarm": False}]
+    job = {
+        "action": "send",
+        "url": "pagerduty://key@token",
+        "is_heartbeat": False,
+        "message": MESSAGE | {"parts": parts},
+    }
+    with webhook() as inbox:
+        monkeypatch.setitem(pagerduty.PAGERDUTY_API_LOOKUP, "us", f"http://127.0.0.1:{inbox.port}")
+        assert notifier.run(job) == ""
+        events = {letter.fields["dedup_key"]: letter.fields["event_action"] for letter in inbox.letters}
+        inbox.status = 429
+        assert notifier.run(job) == "HTTP status 429"
+    assert events == {"a": "trigger", "b": "resolve"}
+
+
 @pytest.mark.parametrize("url", [*WEB, MAIL])
 def test_a_closed_port_gives_the_error_of_the_system(url: str) -> None:
     with socket.socket() as closed:
