@@ -42,7 +42,7 @@ _CAUSES: Final = (
     (
         r"(?i)toomanyrequests|too many requests",
         # Keeps the registry's HTTP status phrase, by which ``docker_registries`` classifies the error.
-        "the registry's rate limit was reached (429, too many requests); wait, or configure a registry mirror",
+        "the registry's rate limit was reached (429, too many requests); wait, or run 'docker login' and deploy again",
     ),
 )
 

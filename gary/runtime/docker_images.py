@@ -108,8 +108,10 @@ class DockerImages:
         try:
             return await ask(None)
         except RegistryFailure as failure:
-            if login is None or failure.trouble is RegistryTrouble.OUT_OF_REACH:
+            is_away = failure.trouble is RegistryTrouble.OUT_OF_REACH and not registries.is_rate_limit(failure.detail)
+            if login is None or is_away:
                 raise
+        # Hosts get such an image from each other, which also avoids the rate limit for anonymous pulls.
         return replace(await ask(login), origin=Origin.PRIVATE)
 
     async def _query_registry(self, name: str, path: str, login: RegistryCredentials | None, **arguments: Any) -> Any:

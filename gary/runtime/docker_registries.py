@@ -14,13 +14,14 @@ from gary.transfer.base import RegistryCredentials
 from gary.transfer.image_identity import platform_of
 
 _SECRETS: Final = ("password", "auth", "identitytoken", "registrytoken")
+_RATE_LIMIT: Final = r"too ?many ?requests"
 _ERROR_PATTERNS: Final = {
     RegistryTrouble.NO_PLATFORM: (
         r"no matching manifest|no match for platform|no image found in (manifest list|image index)|specified platform"
     ),
     RegistryTrouble.OUT_OF_REACH: (
         r"dial tcp|no such host|connection re|i/o timeout|timeout exceeded|handshake timeout|deadline exceeded|x509:"
-        r"|tls:|https client|\beof$|too ?many ?requests|status:? 5\d\d"
+        rf"|tls:|https client|\beof$|{_RATE_LIMIT}|status:? 5\d\d"
     ),
     RegistryTrouble.LOGIN_REFUSED: (
         r"unauthorized|access denied|(?<!permission )denied:|is denied|403 forbidden|no basic auth"
@@ -50,6 +51,10 @@ def without_secrets(message: str, login: RegistryCredentials | None) -> str:
 def classify_error(message: str) -> RegistryTrouble | None:
     """Classify an engine's error message as a kind of registry error. Return None if the registry is not the cause."""
     return next((trouble for trouble, pattern in _ERROR_PATTERNS.items() if re.search(pattern, message.lower())), None)
+
+
+def is_rate_limit(message: str) -> bool:
+    return re.search(_RATE_LIMIT, message.lower()) is not None
 
 
 def variants_of(platforms: Iterable[Mapping[str, Any]]) -> tuple[Variant, ...]:

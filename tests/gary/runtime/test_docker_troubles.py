@@ -27,7 +27,7 @@ from gary.runtime.errors import (
 )
 from gary.runtime.testing import PATIENCE_S, Bench, written
 from gary.spec import Mount, MountType, Origin, Pin, Resources, Variant
-from gary.transfer.base import Image
+from gary.transfer.base import Image, RegistryCredentials
 from tests.engines.engines import Engine, digest_of
 from tests.gary.runtime.test_docker import SLEEPER, FakeEngine, bench_on, networks
 
@@ -186,6 +186,20 @@ async def test_a_registry_rate_limit_is_reported(tmp_path: Path) -> None:
             await runtime.start(REQUEST)
         await runtime.close()
     assert "the registry's rate limit was reached" in str(failure.value)
+
+
+async def test_the_login_is_tried_after_the_rate_limit_for_anonymous_requests(tmp_path: Path) -> None:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if "/distribution/" in request.path and "X-Registry-Auth" not in request.headers:
+            message = "toomanyrequests: You have reached your unauthenticated pull rate limit."
+            return web.json_response({"message": message}, status=500)
+        return web.json_response({"ApiVersion": "1.41", "Descriptor": {"digest": digest_of(b"list")}})
+
+    async with runtime_for(answer, tmp_path) as runtime:
+        pin = await runtime.ask_registry("nginx", RegistryCredentials({"username": "me", "password": "secret"}))
+        assert (pin.origin, pin.digest) == (Origin.PRIVATE, digest_of(b"list"))
+        with pytest.raises(RegistryFailure, match="docker login"):
+            await runtime.ask_registry("nginx", None)
 
 
 class PodmanWithSilentRegistry:
