@@ -12,7 +12,8 @@ _FIELD: Final = "{}"
 _IMPOSSIBLE: Final = re.compile("[\0\ud800-\udc7f\udd00-\udfff]")
 """Matches the characters that no argument of a program can contain."""
 _GARY_COMMAND: Final = re.compile(
-    r"(^ *|[:;] |')gary (?=[a-z])(?!agent|completion|context|demo|setup|simulate|uninstall)(?![^']*' (?:on|there)\b)"
+    r"(^ *|[:;] |')gary (?=[a-z])(?!agent|completion|context|demo|setup --context|simulate|uninstall)"
+    r"(?![^']*' (?:on|there)\b)"
 )
 """Matches the start of a suggested command that uses this host's agent. A command for another host is written as in
 "run 'gary doctor' on another node" or "run 'gary doctor' there"."""
@@ -62,9 +63,14 @@ def with_invocation(message: str, invocation: str) -> str:
     """Begin the ``gary`` commands that ``message`` suggests with ``invocation``, such as ``gary --socket PATH``.
 
     An agent cannot do that for its own hints, because it does not know how the CLI was called. A second call changes
-    nothing.
+    nothing. ``gary setup`` takes only a context.
     """
-    return _GARY_COMMAND.sub(lambda match: f"{match[1]}{invocation} ", message)
+
+    def begun(match: re.Match[str]) -> str:
+        is_refused = message.startswith("setup", match.end()) and not invocation.startswith("gary --context")
+        return match[0] if is_refused else f"{match[1]}{invocation} "
+
+    return _GARY_COMMAND.sub(begun, message)
 
 
 def _words(template: str, values: Iterator[object]) -> Iterator[_Word]:

@@ -151,23 +151,22 @@ class ProgressView(Protocol):
 
 
 class ProgressLines:
-    """A progress display for logs and pipes, which prints a line whenever a replica's state or a holder changes."""
+    """A progress display for logs and pipes, which prints each state of a replica once, and each recovery."""
 
     def __init__(self) -> None:
-        self._shown: dict[object, tuple[object, ...]] = {}
+        self._current: set[tuple[object, ...]] = set()
+        self._shown: set[tuple[object, ...]] = set()
         self._reasons: set[str] = set()
         self._holders: list[str] = []
 
     def update(self, status: Answer) -> None:
-        for slot in status.get("slots", ()):
-            current = (
-                slot.get("job") or slot.get("state"),
-                slot.get("node_name"),
-                slot.get("current"),
-                slot.get("reason"),
-            )
-            if self._shown.get(slot.get("slot")) != current:
-                self._shown[slot.get("slot")] = current
+        previous, self._current = self._current, set()
+        for slot in status.get("slots", ()):  # A slot has a row for each node that runs it.
+            state = slot.get("job") or slot.get("state")
+            row = slot.get("slot"), state, slot.get("node_name"), slot.get("current"), slot.get("reason")
+            self._current.add(row)
+            if row not in (previous if state == "healthy" else self._shown):
+                self._shown.add(row)
                 reason = reason_cell(slot.get("reason"))
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)

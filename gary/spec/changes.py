@@ -226,6 +226,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "healthcheck_defaults": "health check of new containers",
 }
 _UPLOAD_CHANGED: Final = "file upload method changed"
+_ACCESS_CHANGED: Final = "access to a secret changed, but not its value"
 _UNQUOTED: Final = frozenset(
     {
         "command",
@@ -250,6 +251,12 @@ def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
     if isinstance(old, Backup) and isinstance(new, Backup) and old.is_paused is not new.is_paused:
         return f"backup schedule {'paused' if new.is_paused else 'resumed'}"
+    if (
+        isinstance(old, Backup)
+        and isinstance(new, Backup)
+        and old == replace(new, secret=replace(new.secret, origin=old.secret.origin))
+    ):
+        return _ACCESS_CHANGED
     if isinstance(old, TimeZone) and isinstance(new, TimeZone):
         return (
             f"rules of time zone {new.name} changed" if old.name == new.name else f"time zone {old.name} -> {new.name}"
@@ -276,11 +283,12 @@ def _files_difference(old: tuple[File, ...], new: tuple[File, ...]) -> str:
         found: dict[str, list[object]] = {}
         for file in files:
             if file.kind is kind:
-                found.setdefault(file.name, []).append((replace(file, payload=None), _digest(file)))
+                found.setdefault(file.name, []).append((replace(file, payload=None, origin=""), _digest(file)))
         return found
 
     marked = {kind: _names_difference(by_name(old, kind), by_name(new, kind)) for kind in FileKind}
-    return "; ".join(f"{kind}s {names}" for kind, names in marked.items() if names) or _UPLOAD_CHANGED
+    other = _UPLOAD_CHANGED if {file.origin for file in old} == {file.origin for file in new} else _ACCESS_CHANGED
+    return "; ".join(f"{kind}s {names}" for kind, names in marked.items() if names) or other
 
 
 def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:

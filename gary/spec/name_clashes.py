@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from gary.spec.domains import declared_domains
 from gary.spec.limits import DEFAULT_NETWORK
 from gary.spec.model import Network, Service, Spec
 
@@ -39,7 +40,9 @@ def clash_warnings(spec: Spec, present: Mapping[str, object]) -> list[str]:
             other for other in _attached_services(present.get(network.external_name)) if other.application != spec.name
         ]
         members = [service for service in spec.services if network.name in (service.networks or (DEFAULT_NETWORK,))]
-        for name in sorted({name for other in others for name in other.names}):
+        # The proxy finds a service with a domain by its address, and its own application resolves it first.
+        routed = {service.name for service in members if declared_domains(service)}
+        for name in sorted({name for other in others for name in other.names} - routed):
             theirs = sorted(other.qualified for other in others if name in other.names)
             found += _warnings(spec, network, members, name, theirs)
     return found

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.content.artifacts import retained
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
+from gary.core.deployments.generations import history
 from gary.core.deployments.generations.history import HISTORY_MAX, PLACEHOLDERS_KEPT
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
@@ -97,6 +100,15 @@ def test_a_rollback_names_the_secrets_that_get_an_old_value(shop):
     shop.deploy(1, files=files(b"leaked"))
     shop.deploy(1, files=files(b"new"))
     assert shop.run("rollback", dry_run=True)["old_secrets"] == ["password"]
+
+
+def test_a_grant_for_a_secret_is_not_described_as_a_new_value():
+    file = File(FileKind.SECRET, "token", "/run/secrets/token", payload=Payload.of(b"1"), external="token", origin="a")
+    old, granted, changed = (
+        app(1, files=(each,)) for each in (file, replace(file, origin="b"), replace(file, payload=Payload.of(b"2")))
+    )
+    details = [history.summary(old, new)[0][2] for new in (granted, changed)]
+    assert details == ["access to a secret changed, but not its value", "secrets ~token"]
 
 
 def test_compaction_keeps_three_versions_and_a_bounded_history(shop):

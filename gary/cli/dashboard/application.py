@@ -67,6 +67,11 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     ]
 
 
+def _shortfall(status: Answer) -> str:
+    """Return the state in which to show a missing replica. It is no fault while a deploy is replacing it."""
+    return "degraded" if status["state"] == "degraded" else "converging"
+
+
 def _addresses(status: Answer) -> Node:
     def row(each: Answer) -> list[Node]:
         holder = badge("failing" if each["problem"] else "healthy", each["node_name"] or "none")
@@ -85,7 +90,9 @@ def _services(app: str, status: Answer) -> Node:
     def row(service: Answer) -> list[Node]:
         name, wanted, update = service["name"], service["wanted"], updates.get(service["name"])
         healthy = f"{service['healthy']} of {wanted}"
-        state = "stopped" if service.get("stopped") else "healthy" if service["healthy"] >= wanted else "degraded"
+        state = (
+            "stopped" if service.get("stopped") else "healthy" if service["healthy"] >= wanted else _shortfall(status)
+        )
         progress = meter(service["updated"] / max(1, wanted), f"{service['updated']} of {wanted}")
         phase = update and tag("span", " ", badge(update["state"]), tag("small", reason_cell(update["reason"])))
         labels = lines(f"{key}={value}" for key, value in as_mapping(service.get("labels")).items())
@@ -107,7 +114,7 @@ def _services(app: str, status: Answer) -> Node:
 def _replicas(app: str, status: Answer) -> Node:
     def row(slot: Answer) -> list[Node]:
         logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
-        state = badge("unassigned" if slot["state"] == "unkept" else slot["state"])
+        state = badge(_shortfall(status), "unassigned") if slot["state"] == "unkept" else badge(slot["state"])
         generation, reason = str(slot["generation"] or ""), reason_cell(slot["reason"])
         return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 _KINDS: Final = {
     **dict.fromkeys(("whole", "healthy", "completed", "alive", "succeeded", "moves", "current"), "good"),
-    **dict.fromkeys(("degraded", "failing", "failed", "dead", "down", "late", "damaged", "unassigned", "held"), "bad"),
+    **dict.fromkeys(("degraded", "failing", "failed", "dead", "down", "late", "damaged", "held"), "bad"),
     **dict.fromkeys(("stays down", "does not fit", "rolled back", "missed", "overdue", "unreachable"), "bad"),
     **dict.fromkeys(("stopped", "left", "expelled", "replaced", "ends", "withdrawn", "exited"), "off"),
 }

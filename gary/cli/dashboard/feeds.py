@@ -72,6 +72,8 @@ class Feeds:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._feeds: dict[Hashable, _Feed] = {}
+        self._stopped: dict[Hashable, Reading] = {}
+        """The last readings of stopped feeds, for a page that is shown again while the cluster does not answer."""
         self._closed = threading.Event()
 
     def read(self, key: Hashable, fetch: Callable[[], object]) -> Reading:
@@ -80,7 +82,7 @@ class Feeds:
             if key not in self._feeds:
                 if len(self._feeds) >= FEEDS_MAX:
                     return Reading(error="too many pages are open; close some")
-                self._feeds[key] = _Feed(time.monotonic())
+                self._feeds[key] = _Feed(time.monotonic(), self._stopped.pop(key, Reading()))
                 threading.Thread(target=self._run, args=(key, self._feeds[key], fetch), daemon=True).start()
             self._feeds[key].wanted_s = time.monotonic()
             return self._feeds[key].reading
@@ -95,7 +97,9 @@ class Feeds:
                     return
         finally:
             with self._lock:
-                del self._feeds[key]
+                self._stopped[key] = self._feeds.pop(key).reading
+                if len(self._stopped) > FEEDS_MAX:
+                    del self._stopped[next(iter(self._stopped))]
 
     def _refresh(self, feed: _Feed, fetch: Callable[[], object]) -> float:
         """Fetch once, and return how long to pause."""

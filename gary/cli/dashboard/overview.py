@@ -41,29 +41,39 @@ def overview_page(data: PageData) -> list[Node]:
         section(
             "Commands",
             actions(
-                [("Add a host", "gary invite"), ("Check a host", "gary doctor"), ("Follow events", "gary events -f")]
+                [
+                    ("Add or replace a host", "gary setup root@HOST"),
+                    ("Check a host", "gary doctor"),
+                    ("Follow events", "gary events -f"),
+                ]
             ),
         ),
     ]
 
 
 def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
-    def tile(good: int, total: int, what: str, others: str) -> Node:
-        state = badge("whole", "all fine") if good == total else badge("degraded", f"{total - good} {others}")
+    def tile(good: int, total: int, what: str, others: str, trouble: str = "degraded") -> Node:
+        state = badge("whole", "all fine") if good == total else badge(trouble, f"{total - good} {others}")
         return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
 
+    trouble = "degraded" if any(row["state"] == "degraded" for row in applications) else "converging"
     alive = sum(node["status"] == "alive" for node in hosts)
     faulty = sum(node["status"] == "alive" and bool(node.get("problems")) for node in hosts)
     return tag(
         "div.totals",
         tile(
-            sum(row["state"] == "whole" for row in applications), len(applications), "applications whole", "not whole"
+            sum(row["state"] == "whole" for row in applications),
+            len(applications),
+            "applications whole",
+            "not whole",
+            trouble,
         ),
         tile(
             sum(row["healthy"] + row.get("exited", 0) for row in applications),
             sum(row["wanted"] for row in applications),
             "replicas healthy",
-            "unhealthy",
+            "unhealthy" if trouble == "degraded" else "starting",
+            trouble,
         ),
         tile(alive - faulty, len(hosts), *(("hosts working", "faulty or down") if faulty else ("hosts alive", "down"))),
     )
@@ -97,5 +107,10 @@ def _host_row(node: Answer, load: Answer) -> list[Node]:
         memory = meter(used / max(1, total), f"{format_size(used)} of {format_size(total)}")
     what_if = link("What if?", "what-if", "node", name, aria_label=f"What if {name} dies?") if is_live else None
     undrain = Command(shell_command("gary undrain {}", name)) if is_live and node.get("drained") else None
+    replace = (
+        None
+        if is_live
+        else tag("small", "Once it is reinstalled: ", Command(shell_command("gary setup root@{}", name)))
+    )
     containers = str(node["containers"]) if is_live else None
-    return [name, tag("span", state, undrain), node["labels"].get("zone"), cpu, memory, containers, what_if]
+    return [name, tag("span", state, undrain, replace), node["labels"].get("zone"), cpu, memory, containers, what_if]

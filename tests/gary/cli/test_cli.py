@@ -619,6 +619,13 @@ def test_a_deploy_polls_often_at_first_and_less_often_later() -> None:
     assert (pauses[0], pauses[-1]) == (0.1, 0.2)
 
 
+def test_a_log_gets_each_state_of_a_replica_once(capsys: pytest.CaptureFixture[str]) -> None:
+    starting, failing = a_slot("web/1", "starting"), a_slot("web/1", "failing", reason="no image")
+    _wait(*[a_status("converging", *slots) for slots in ([starting], [failing], [starting, failing])] * 10, WHOLE)
+    lines = capsys.readouterr().err.splitlines()
+    assert [line.split()[1] for line in lines if line.startswith("web/1")] == ["starting", "failing", "healthy"]
+
+
 def test_a_convergence_failure_lists_every_reason() -> None:
     stuck = a_status(
         "degraded",

@@ -12,6 +12,7 @@ from typer.testing import CliRunner, Result
 from gary.cli.app import app
 from gary.cli.remote.addresses import STANDARD_SOCKETS, parse_addresses
 from gary.config import resolve
+from gary.shell_commands import with_invocation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
 
@@ -95,6 +96,11 @@ def test_the_socket_option_overrides_the_variable_and_two_variables_conflict(
 def test_suggested_commands_repeat_the_host_option_but_not_the_variable() -> None:
     assert "gary --host ssh://a,ssh://b grant APP KEY" in gary("-H ssh://a -H ssh://b grant").stderr
     assert "gary grant APP KEY" in gary("grant", GARY_HOST="ssh://a").stderr
+
+
+def test_a_suggested_setup_gets_a_context_but_no_host_option_which_it_would_refuse() -> None:
+    suggested = [with_invocation("run: gary setup a", f"gary {option} b") for option in ("--host", "--context")]
+    assert suggested == ["run: gary setup a", "run: gary --context b setup a"]
 
 
 def test_the_agent_ignores_the_host_variable() -> None:

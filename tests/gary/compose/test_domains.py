@@ -12,6 +12,7 @@ from gary.cli.app import app
 from gary.compose import ComposeErrors, load
 from gary.spec import Network
 from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in
+from gary.spec.name_clashes import clash_warnings
 from gary.spec.routing_labels import label_remarks
 
 PORT = "traefik.http.services.gary_shop_example_com.loadbalancer.server.port"
@@ -91,3 +92,10 @@ def test_the_printed_file_is_valid(options, addresses, ingress):
 def test_an_address_must_be_an_ip_address():
     result = CliRunner().invoke(app, ["https", "--print", "--address", "a\nb: c"], catch_exceptions=False)
     assert (result.exit_code, result.stdout, "invalid --address" in result.stderr) == (2, "", True)
+
+
+@pytest.mark.parametrize(("gary", "warnings"), [({"domain": "shop.example.com"}, 0), ({}, 1)])
+def test_two_sites_may_both_call_their_service_web_without_a_warning(gary, warnings):
+    spec = parse(gary, {"networks": {"proxy": {"external": True}}}, networks=["proxy"])
+    blog = {"application": "blog", "service": "web", "aliases": []}
+    assert len(clash_warnings(spec, {"proxy": [blog]})) == warnings
