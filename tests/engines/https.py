@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import re
+import shutil
 import signal
 import socket
 import ssl
@@ -20,6 +21,7 @@ import yaml
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.namespaces import address, run
+from tests.engines.requirement import proxy_tools
 
 GUIDE = Path(__file__).parents[2] / "docs/operating/proxies.md"
 _NGINX = r"""
@@ -46,7 +48,8 @@ def load_nginx(hosts: list[Host], directory: Path) -> None:
     changes = ("EXPOSE 80", "STOPSIGNAL SIGQUIT", f"CMD {json.dumps(['sh', '-c', _NGINX])}")
     hosts[0].docker("import", str(directory / "nginx.tar"), "nginx")  # Docker 20.10 cannot import with STOPSIGNAL.
     hosts[0].docker("build", "--tag", "nginx", "-", stdin="\n".join(("FROM nginx", *changes)))
-    hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx")
+    if hosts[1:]:
+        hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx")
     in_parallel(lambda host: host.docker("load", "--input", str(directory / "nginx.tar")), hosts[1:])
 
 
@@ -120,3 +123,22 @@ def acme_server(hosts: Cluster, host: Host, ip: str, directory: Path) -> Iterato
             stack.callback(process.send, signal.SIGKILL)
         hosts.eventually(lambda: host.machine.run(root), 30, "Pebble has started")
         yield Acme(f"https://{own}:14000/dir", certificate, host.machine.run(root), log)
+
+
+def build_traefik(host, acme, directory):
+    """Make an image with the official one's name. It uses Pebble, and retries after two seconds."""
+    directory.mkdir()
+    shutil.copy(proxy_tools() / "traefik", directory / "real-traefik")
+    shutil.copy(acme.certificate, directory / "pebble.pem")
+    server = f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"
+    (directory / "traefik").write_text(f'#!/bin/sh\nexec real-traefik "$@" {server}\n')
+    (directory / "traefik").chmod(0o755)
+    variables = "PATH=/opt:/bin LEGO_CA_CERTIFICATES=/opt/pebble.pem RETRY_S=2"
+    lines = ("FROM nginx", "COPY . /opt/", f"ENV {variables}", "STOPSIGNAL TERM")
+    (directory / "Dockerfile").write_text("\n".join(lines))
+    host.docker("build", "--tag", "traefik:v3.7", str(directory))
+
+
+def site(name, *domains):
+    web = {"image": "nginx", "environment": {"SAYS": name}, "x-gary": {"domain": domains}}
+    return {"name": name, "services": {"web": web}}

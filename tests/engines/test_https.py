@@ -6,37 +6,17 @@ import contextlib
 import http.client
 import json
 import re
-import shutil
 import time
 
 import pytest
 
-from tests.engines.https import Browser, acme_server, load_nginx
+from tests.engines.https import Browser, acme_server, build_traefik, load_nginx, site
 from tests.engines.namespaces import address
-from tests.engines.requirement import proxy_tools, require_btrfs
+from tests.engines.requirement import require_btrfs
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PATIENCE_S = 90.0
-
-
-def build_traefik(host, acme, directory):
-    """Make an image with the official one's name. It uses Pebble, and retries after two seconds."""
-    directory.mkdir()
-    shutil.copy(proxy_tools() / "traefik", directory / "real-traefik")
-    shutil.copy(acme.certificate, directory / "pebble.pem")
-    server = f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"
-    (directory / "traefik").write_text(f'#!/bin/sh\nexec real-traefik "$@" {server}\n')
-    (directory / "traefik").chmod(0o755)
-    variables = "PATH=/opt:/bin LEGO_CA_CERTIFICATES=/opt/pebble.pem RETRY_S=2"
-    lines = ("FROM nginx", "COPY . /opt/", f"ENV {variables}", "STOPSIGNAL TERM")
-    (directory / "Dockerfile").write_text("\n".join(lines))
-    host.docker("build", "--tag", "traefik:v3.7", str(directory))
-
-
-def site(name, *domains):
-    web = {"image": "nginx", "environment": {"SAYS": name}, "x-gary": {"domain": domains}}
-    return {"name": name, "services": {"web": web}}
 
 
 def test_every_host_serves_the_domains_also_with_late_dns_and_after_the_proxys_host_dies(hosts, tmp_path):

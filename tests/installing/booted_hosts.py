@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -124,6 +125,14 @@ class BootedHost:
         self._nspawn, self._systemd_pid = None, 0
         for directory, _, _ in os.walk(self._cgroup, topdown=False):
             Path(directory).rmdir()
+
+    def reinstall(self, system: Path, hosts: int, authorized_key: str) -> None:
+        """Boot a new copy of ``system``, with new SSH host keys. The power must be off."""
+        shutil.rmtree(self.root)
+        self.copy_system(system, hosts)
+        self.write(".ssh/authorized_keys", authorized_key)
+        self.power_on()
+        self.run("rm /etc/ssh/ssh_host_*; ssh-keygen -A; systemctl restart ssh")
 
     @contextlib.contextmanager
     def rebooting(self) -> Iterator[None]:

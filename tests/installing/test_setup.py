@@ -124,6 +124,21 @@ def test_a_host_with_its_own_cluster_is_refused_and_joins_once_it_is_empty(scene
     assert hosts[0].run("journalctl -u gary | grep -c 'now has the role admin'") == "1"
 
 
+def test_a_host_that_has_lost_its_state_replaces_its_dead_node_and_stops_before_its_vpn(scene):
+    (first, second, _), laptop, setup = scene
+    old = first.gary("version")["node"]
+    vpn = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=true\n"
+    write_files(first.root, {"etc/systemd/system/wg-quick@eth0.service": vpn})
+    first.run("systemctl kill -s KILL gary; systemctl mask --runtime --now gary; rm -r /var/lib/gary/*")
+    first.run("systemctl unmask --runtime gary; systemctl start wg-quick@eth0")
+    second.until("gary nodes | grep -w dead")
+    assert f"expel the dead node {old[:8]}" in laptop.run(f"{setup} root@fd00::1 --yes")
+    nodes = laptop.gary("nodes")["nodes"]
+    assert [(row["node"], row["name"], row["status"]) for row in nodes[3:]] == [(old, "node-1", "expelled")]
+    assert "wg-quick@eth0.service" in first.run("systemctl show --value -p After gary").split()
+    assert [row["steps"] for row in laptop.gary("setup --dry-run")["hosts"]] == [[], [], []]
+
+
 def test_an_uninstalled_host_hands_over_its_replicas(scene):
     hosts, laptop, _ = scene
     laptop.run("gary uninstall root@fd00::1 --yes")

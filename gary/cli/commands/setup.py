@@ -110,8 +110,9 @@ def setup(
     and this version of Gary, joins the hosts, makes your key an admin of the cluster, and runs 'gary doctor'. Later
     commands use these hosts.
 
-    Run it again to add a host, or to continue after an error. It refuses a host that belongs to another cluster, and
-    deletes no data. Hosts need Debian 12 or later, or Ubuntu 22.04 or later.
+    Run it again to add a host, or to continue after an error. A new host with the name of a dead node replaces it, and
+    that node is expelled. It refuses a host that belongs to another cluster, and deletes no data. Hosts need Debian 12
+    or later, or Ubuntu 22.04 or later.
     """
     from gary.cli.setup.plan import Wishes
     from gary.cli.setup.session import Session

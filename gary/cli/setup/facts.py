@@ -25,11 +25,18 @@ class Port(NamedTuple):
         return f"{self.protocol.upper()} {self.number}"
 
 
+class DeadNode(NamedTuple):
+    node: str
+    name: str
+    ip: str
+
+
 @dataclass(frozen=True, slots=True)
 class Agent:
     """A running agent. ``peers`` are the IDs of the other nodes in its cluster, also of dead ones.
 
     ``replicated``: the applications of which the host may have the newest data, in replicated storage.
+    ``dead_nodes``: those of the ``dead_peers`` that the agent can describe.
     """
 
     node: str
@@ -39,6 +46,7 @@ class Agent:
     deployments: tuple[str, ...] = ()
     dead_peers: frozenset[str] = frozenset()
     replicated: frozenset[str] = frozenset()
+    dead_nodes: tuple[DeadNode, ...] = ()
 
     @property
     def is_in_use(self) -> bool:
@@ -162,7 +170,9 @@ def _agent(
     # An image that is not mounted does not tell whether it has live data.
     replicated = frozenset(row["deployment"] for row in volumes.get("stores", ()) if row["has_live_data"] is not False)
     ip = split_address(own["address"])[0]
-    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated)
+    rows = (row for row in (*nodes["nodes"], *nodes.get("unseen_nodes", ())) if row["node"] in dead)
+    described = tuple(DeadNode(row["node"], row["name"], split_address(row["address"])[0]) for row in rows)
+    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated, described)
 
 
 def _listening_port(line: str) -> Port:

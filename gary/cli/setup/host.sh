@@ -144,6 +144,18 @@ keep_the_agent_stopped() {
     override_the_unit '[Unit]' ConditionPathExists=/run/gary-setup-has-not-finished
 }
 
+# Units stop in the reverse order, and the agent needs the device $1 for its handover. Other VPNs must not delay its start.
+order_the_agent_after_its_vpn() {
+    case $1 in
+    tun* | tap*) pattern='openvpn*@*.service' ;;
+    *) pattern="wg-quick@$1.service" ;;
+    esac
+    units=$(systemctl list-units --state active --plain --no-legend "$pattern" | cut -d' ' -f1 | tr '\n' ' ')
+    [ -n "$units" ] || return 0
+    mkdir -p /etc/systemd/system/gary.service.d
+    printf '[Unit]\nAfter=%s\n' "$units" >/etc/systemd/system/gary.service.d/20-vpn.conf
+}
+
 start_the_agent() {
     override_the_unit
     systemctl enable --now --quiet gary

@@ -14,6 +14,7 @@ from gary import operations as ops
 from gary.cli.agent_choice import options_for_context
 from gary.cli.exit_codes import FAILED, BadInput, LongError
 from gary.cli.key_file import default_key_file, load_key
+from gary.cli.remote.addresses import SshAddress
 from gary.cli.remote.client import RemoteClient
 from gary.cli.setup.facts import HostFacts, split_facts
 from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
@@ -23,6 +24,7 @@ from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
 from gary.cli.setup.policy import describe, policies, refusals, settings_of
 from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
+from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.setup.settings_file import with_settings
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
@@ -44,6 +46,11 @@ def set_up(session: Session, wishes: Wishes) -> None:
     rows = setup.rows()
     notes = [
         *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
+        *(
+            ["An expelled node can never return. Services that wait for its data keep waiting."]
+            if setup.replaced
+            else []
+        ),
         *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
@@ -54,8 +61,9 @@ def set_up(session: Session, wishes: Wishes) -> None:
         setup.install(steps)
         setup.upgrade(steps)
         setup.join(steps)
+        setup.retire(steps)
         cluster = str(setup.chosen[0].shell.gary("version")["cluster"])
-        session.remember([host.shell.address for host in setup.chosen], cluster=cluster)
+        session.remember([host.shell.address for host in setup.chosen], setup.old_addresses(session), cluster)
         with steps.step("all hosts", "running the checks of doctor"):
             findings = on_each(setup.chosen, lasting_findings)
     for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
@@ -84,6 +92,7 @@ class _Setup:
             for host in facts
             if not is_fixed(host, routes[host.name]) and self._ips[host.name] != default_ip(routes[host.name])
         }
+        self.replaced = {h.name: dead for h in self.chosen if (dead := predecessors(h.facts, facts))}
         self._policies = policies(facts, wishes.policy)
         self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
 
@@ -130,6 +139,10 @@ class _Setup:
                     *(["advertise this address in /etc/gary/gary.toml"] if host.name in self._advertised else []),
                     *([describe(self._policies[host.name])] if host.name in self._policies else []),
                     *self._plans[host.name].steps(),
+                    *(
+                        f"expel the dead node {dead.node[:8]} at {dead.ip}, which it replaces"
+                        for dead in self.replaced.get(host.name, ())
+                    ),
                 ],
             }
             for host in self.chosen
@@ -183,6 +196,7 @@ class _Setup:
 
     def _start(self, host: Host, steps: Steps) -> None:
         with steps.step(host.name, "waiting for the agent"):
+            host.shell.run("order_the_agent_after_its_vpn", host.facts.ips.get(self._ips[host.name], ""))
             host.shell.run("start_the_agent", self._wishes.timeout_s)
             host.inspect()
 
@@ -212,9 +226,27 @@ class _Setup:
         for host in self.chosen:
             if plans[host.name].joins:
                 with steps.step(host.name, "joining the cluster"):
-                    host.shell.gary("join", "--token-file", "-", secret=_invitation(members))
+                    token = str(_with_ca_key(members, "invite", "--expires", "10m")["token"])
+                    host.shell.gary("join", "--token-file", "-", secret=token)
             if host.facts.lacks_socket_access:
                 host.shell.run("add_the_user_to_the_group", host.facts.user, host.facts.socket_group)
+
+    def retire(self, steps: Steps) -> None:
+        """Expel the replaced nodes, through a member that knows their names."""
+        for name, nodes in self.replaced.items():
+            for dead in nodes:
+                knowing = [h for h in self._hosts if h.facts.agent and dead.node in h.facts.agent.peers]
+                knowing.sort(key=lambda host: not (host.facts.agent and dead in host.facts.agent.dead_nodes))
+                with steps.step(name, f"expelling the dead node {dead.node[:8]}"):
+                    answer = _with_ca_key(knowing or self._hosts, "expel", dead.node, "--yes")
+                for warning in answer.get("warnings", ()):
+                    print_stderr(f"warning: {warning}")
+
+    def old_addresses(self, session: Session) -> list[SshAddress]:
+        """Return the hosts of the context that do not answer, and have the name or address of a replaced node."""
+        old = {each for nodes in self.replaced.values() for dead in nodes for each in (dead.name, dead.ip)}
+        answering = {host.shell.address.machine for host in self._hosts}
+        return [host for host in session.remembered if host.name in old and host.machine not in answering]
 
 
 def _stopped(summary: str, problems: Sequence[str]) -> LongError:
@@ -222,16 +254,16 @@ def _stopped(summary: str, problems: Sequence[str]) -> LongError:
     return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")
 
 
-def _invitation(members: Sequence[Host]) -> str:
-    """Return a token from the first member that holds the CA key."""
+def _with_ca_key(members: Sequence[Host], *arguments: str) -> Any:
+    """Run a command on the first member that holds the CA key, and return its answer."""
     *others, last = members
     for member in others:
         try:
-            return str(member.shell.gary("invite", "--expires", "10m")["token"])
+            return member.shell.gary(*arguments)
         except CommandError as error:
             if error.code is not ErrorCode.ELSEWHERE:
                 raise
-    return str(last.shell.gary("invite", "--expires", "10m")["token"])
+    return last.shell.gary(*arguments)
 
 
 def _grant_key(hosts: Sequence[Host]) -> bool:

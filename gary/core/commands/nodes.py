@@ -39,7 +39,8 @@ async def nodes(here: CommandedNode, command: Command) -> Json:
     unseen = sorted(
         node for node in here.enrolment.peers if not here.cluster.knows(node) and node not in here.cluster.left
     )
-    return {"nodes": [*described, *expelled], **({"unseen": unseen} if unseen else {})}
+    stored = [{"node": node, "name": names(node), "address": here.enrolment.peers[node]} for node in unseen]
+    return {"nodes": [*described, *expelled], **({"unseen": unseen, "unseen_nodes": stored} if unseen else {})}
 
 
 def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:

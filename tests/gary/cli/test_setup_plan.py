@@ -10,10 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import __version__
-from gary.cli.setup.facts import Agent, HostFacts, Port, parse_facts
+from gary.cli.setup.facts import Agent, DeadNode, HostFacts, Port, parse_facts
 from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
 from gary.cli.setup.plan import Wishes, involved, leavers, plan
+from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.uninstalling import replicated_data_notes
 from gary.errors import CommandError
 from tests.simulations.support import cluster_of
@@ -212,3 +213,14 @@ def test_the_uninstall_plan_names_the_commands_for_the_replicated_data_that_stay
     assert replicated_data_notes([host], leaving=())[1:] == commands
     assert replicated_data_notes([host], leaving=[host.name])[1:] == commands[:1]
     assert replicated_data_notes([running("node-2")], leaving=()) == []
+
+
+def test_only_a_node_with_the_hosts_name_that_no_agent_reaches_is_replaced():
+    old, other = DeadNode("old", "a", "10.0.0.1"), DeadNode("other", "c", "10.0.0.1")
+    dead = frozenset({"old", "other"})
+    member = running("b", agent=Agent("b", "one", "10.0.0.2", dead, dead_peers=dead, dead_nodes=(old, other)))
+    new = HostFacts("a", ssh_ip="10.0.0.1")
+    assert predecessors(new, [new, member]) == [old]
+    assert predecessors(new, [new, member, running("d", peers=["old"])]) == []
+    for itself in (replace(new, has_state=True), running("a", agent=Agent("old", "one", "10.0.0.1"))):
+        assert predecessors(itself, [itself, member]) == []
