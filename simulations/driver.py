@@ -40,6 +40,7 @@ from gary.core.io.io_requests import (
     ContainerLoad,
     Dial,
     DiskFacts,
+    FindRouteLimits,
     HostLoad,
     InspectDisk,
     InstallCredentials,
@@ -551,6 +552,8 @@ class Driver:
                 assert host.private_network is not None
                 named = host.private_network.with_names(networks)
                 self._answer(host, life, INSPECT_S, number, _apply_network(host.private_network, named))
+            case FindRouteLimits():
+                self._answer(host, life, 0.0, number, {})
             case ProbeTunnel(tried):
                 assert host.private_network is not None
                 self._answer(host, life, DIAL_S, number, host.private_network.carried_now(tried))

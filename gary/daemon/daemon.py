@@ -223,6 +223,7 @@ class Daemon:
             self._transport,
             self._runtimes,
             self._network,
+            self._config.network_mtu,
         )
         for node in trust.ledger.expulsions:
             self._transport.expel(node)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
 from gary.core.host.host_policy import Policy
-from gary.core.io.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies
+from gary.core.io.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies, TryFeatures
 from gary.core.io.io_requests import DataIoRequest
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
@@ -18,6 +18,7 @@ from gary.runtime.images import ImageRuntime
 if TYPE_CHECKING:
     from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
+    from gary.daemon.feature_trials import FeatureTrials
     from gary.daemon.live_host import LiveHost
     from gary.daemon.snapshot_host import SnapshotHost
 
@@ -39,12 +40,17 @@ class HostData:
         self._host: DataHost | None = None
         self._backups: BackupJobs | None = None
         self._live: LiveHost | None = None
+        self._trials: FeatureTrials | None = None
         self._snapshots: SnapshotHost | None = None
 
     async def answer(self, request: DataIoRequest[object]) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, CheckReplicationHost):
-            return await _replication_problems()
+            from gary.data.sandbox_check import replication_problems
+
+            return await replication_problems()
+        if isinstance(request, TryFeatures):
+            return await self._feature_trials().lacking()
         if not isinstance(request, DataRequest):
             return await self._answer_about_snapshot_or_backup(request)
         if isinstance(request, FindData) and request.snapshot is not None:
@@ -99,6 +105,13 @@ class HostData:
             self._backups = BackupJobs(self._config, self._policy, self.host(), self._live_host, next(urls, ""))
         return self._backups
 
+    def _feature_trials(self) -> FeatureTrials:
+        if self._trials is None:
+            from gary.daemon.feature_trials import FeatureTrials
+
+            self._trials = FeatureTrials(self._config, self._files)
+        return self._trials
+
     def _live_host(self) -> LiveHost:
         if self._live is None:
             from gary.daemon.live_host import LiveHost
@@ -119,23 +132,3 @@ class HostData:
 
             self._host = DataHost(self._config, self._runtimes, self._policy, self._files, self._content)
         return self._host
-
-
-async def _replication_problems() -> tuple[str, ...]:
-    """Check each package by itself, so that one deploy names all that are missing. Then try them in the sandbox."""
-    from gary.data import sandbox, sandbox_check
-    from gary.data.errors import DataError
-
-    problems = []
-    for programs in (("btrfs", "mkfs.btrfs"), ("zstd",), ("rsync",), ("bwrap",)):
-        try:
-            sandbox.require(programs)
-        except DataError as error:
-            problems.append(str(error))
-    if problems:
-        return tuple(dict.fromkeys(problems))
-    try:
-        await sandbox_check.check_receiving("rsync")
-    except DataError as error:
-        return (str(error),)
-    return ()

@@ -14,6 +14,7 @@ from gary.core.io.io_requests import (
     AnswerNames,
     ApplyNetwork,
     Dial,
+    FindRouteLimits,
     InspectDisk,
     InstallCredentials,
     IoFailure,
@@ -36,8 +37,9 @@ from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
 from gary.daemon.host_diagnostics import dial, inspect_disk, try_port
 from gary.daemon.join_transport import JoinConnectionFailed, send_join_request
 from gary.daemon.peer_addresses import Endpoints
+from gary.daemon.route_mtus import route_limit, with_route_limits
 from gary.daemon.usage import measure_usage
-from gary.network.base import HostNetwork, NetworkFailed, ProbingNetwork, Wanted
+from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, ProbingNetwork, Wanted
 from gary.runtime.base import ContainerRuntime, FreezingRuntime, LogFileRuntime, NetworkRuntime, Volume, VolumeRuntime
 from gary.runtime.errors import RuntimeFailure
 from gossip import GossipError, Transport, TransportFactory
@@ -64,6 +66,7 @@ class IoHandler:
         transport: Transport,
         runtimes: Mapping[str, ContainerRuntime],
         network: HostNetwork | None,
+        network_mtu: int = NetworkSettings(b"").mtu,
     ) -> None:
         self._state_dir = state_dir
         self._issuer = issuer
@@ -71,6 +74,7 @@ class IoHandler:
         self._transport = transport
         self._runtimes = runtimes
         self._network = network
+        self._network_mtu = network_mtu
         self._endpoints = Endpoints()
         self._fences: Fences | None = None
         self._notifications: Notifications | None = None
@@ -111,6 +115,11 @@ class IoHandler:
                 case ProbeTunnel(wanted):
                     assert self._network is not None
                     return await self._network.carried(replace(wanted, peers=self._endpoints.of(wanted.peers)))
+                case FindRouteLimits(peers):
+                    limits = {
+                        peer.key: route_limit(peer.endpoint, self._network_mtu) for peer in self._endpoints.of(peers)
+                    }
+                    return {key: limit for key, limit in limits.items() if limit < self._network_mtu}
                 case WatchPaths(known):
                     return await self._network.watch_paths(known) if isinstance(self._network, ProbingNetwork) else None
                 case ListRoutes():
@@ -181,7 +190,8 @@ class IoHandler:
         failures = []
         taken: tuple[tuple[str, int], ...] = ()
         try:
-            await self._network.apply(replace(wanted, peers=self._endpoints.of(wanted.peers)))
+            peers = with_route_limits(self._endpoints.of(wanted.peers), self._network_mtu)
+            await self._network.apply(replace(wanted, peers=peers))
         except NetworkFailed as error:
             failures.append(str(error))
             taken = error.taken_ports

@@ -45,6 +45,23 @@ async def check_receiving(*programs: str) -> None:
     await _check(("btrfs", "zstd", "unshare", *programs), (*TO_WRITE, *TO_RECEIVE_SNAPSHOTS), _USE_FILES + _ADMINISTER)
 
 
+async def replication_problems() -> tuple[str, ...]:
+    """Check each package by itself, so that one deploy names all that are missing. Then try them in the sandbox."""
+    problems = []
+    for programs in (("btrfs", "mkfs.btrfs"), ("zstd",), ("rsync",), ("bwrap",)):
+        try:
+            require(programs)
+        except DataError as error:
+            problems.append(str(error))
+    if problems:
+        return tuple(dict.fromkeys(problems))
+    try:
+        await check_receiving("rsync")
+    except DataError as error:
+        return (str(error),)
+    return ()
+
+
 async def _check(programs: tuple[str, ...], capabilities: tuple[str, ...], script: str) -> None:
     require(programs)
     trials: list[str] = []

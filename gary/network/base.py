@@ -24,6 +24,8 @@ LABEL_LENGTH_MAX: Final = 63
 MTU_MIN = 1280
 PATH_MTU_MIN: Final = 576
 """A path that does not carry packets of this size counts as broken."""
+PROBE_SIZES_BYTES: Final = (*range(1420, MTU_MIN - 1, -20), 1200, 1100, 900, PATH_MTU_MIN)
+"""Ping sizes to try below the configured MTU. 1200 bytes fit a path MTU of 1280 after encryption."""
 SEARCH_DOMAIN: Final = "gary.internal"
 """The DNS search domain of containers. With some settings, the engine forwards only names that contain a dot."""
 

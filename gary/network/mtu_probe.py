@@ -16,15 +16,13 @@ from contextlib import closing
 from ipaddress import IPv4Network
 from typing import Final
 
-from gary.network.base import MTU_MIN, PATH_MTU_MIN, NetworkFailed, Peer, Wanted, router_of
+from gary.network.base import PROBE_SIZES_BYTES, NetworkFailed, Peer, Wanted, router_of
 from gary.network.namespace import Namespace
 
 _log = logging.getLogger(__name__)
 
 _ROUNDS: Final = 10
 _ROUND_S: Final = 0.25
-_SIZES_BYTES: Final = (*range(1420, MTU_MIN - 1, -20), 1200, 1100, 900, PATH_MTU_MIN)
-"""Ping sizes to try below the configured MTU. 1200 bytes fit a path MTU of 1280 after encryption."""
 _FULL_SIZE_COPIES: Final = 3
 """How many full-size pings a retry sends, so that packet loss is not mistaken for a low MTU."""
 _READS_MAX: Final = 4096
@@ -39,7 +37,7 @@ class Pinger:
 
     def __init__(self, source: str, mtu: int) -> None:
         self._mtu = mtu
-        self._sizes = (mtu, *(size for size in _SIZES_BYTES if size < mtu))
+        self._sizes = (mtu, *(size for size in PROBE_SIZES_BYTES if size < mtu))
         self._token = os.urandom(4)
         # An ICMP echo request (RFC 792). Zero padding does not change the checksum.
         total = sum(struct.unpack("!4H", _HEADER.pack(_REQUEST, 0, 0, self._token)))

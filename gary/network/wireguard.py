@@ -6,6 +6,7 @@ The device is created in the host's network namespace, where its UDP socket stay
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import socket
 import time
@@ -58,8 +59,11 @@ class Tunnel:
         except NetworkFailed:
             if shutil.which("wireguard-go") is None:
                 return ["the kernel has no WireGuard: install Linux 5.6 or newer, or (Debian) apt install wireguard-go"]
-            if not _TUN_DEVICE.exists():
-                return [f"the kernel has no WireGuard, and wireguard-go needs {_TUN_DEVICE}: run 'modprobe tun'"]
+            try:
+                os.close(os.open(_TUN_DEVICE, os.O_RDWR))
+            except OSError as error:
+                cause = f"the kernel has no WireGuard, and wireguard-go cannot open {_TUN_DEVICE} ({error.strerror})"
+                return [f"{cause}: run 'modprobe tun', or in LXC allow that device"]
         return ()
 
     async def create(self) -> None:

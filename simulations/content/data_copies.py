@@ -12,11 +12,13 @@ from gary.core.io.data_requests import (
     CopyData,
     CountCopied,
     DataOwner,
+    Feature,
     FindData,
     KeepCopies,
     OfferData,
     PrepareCopy,
     SwitchToCopy,
+    TryFeatures,
 )
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.runtime.base import Container, ContainerState
@@ -55,6 +57,7 @@ class DataCopies:
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             CheckDataHost: self._check,
             CheckReplicationHost: self._check_replication,
+            TryFeatures: self._try_features,
             FindData: self._find,
             OfferData: self._offer,
             PrepareCopy: self._prepare,
@@ -71,6 +74,10 @@ class DataCopies:
     def _check_replication(self, host: Host, request: CheckReplicationHost) -> Steps[tuple[str, ...]]:
         yield 0.0
         return (NO_BTRFS,) if host.lacks_btrfs else ()
+
+    def _try_features(self, host: Host, request: TryFeatures) -> Steps[tuple[tuple[Feature, str], ...]]:
+        yield 0.0
+        return ((Feature.REPLICATION, NO_BTRFS),) if host.lacks_btrfs else ()
 
     def _find(self, host: Host, request: FindData) -> Steps[tuple[FoundData, ...]]:
         yield from self._engine(host)

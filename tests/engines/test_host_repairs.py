@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -128,6 +129,35 @@ def test_the_veth_of_a_container_is_repaired_without_a_restart(pair: Cluster) ->
         timed(pair, damage, lambda: is_served(first, second))
     assert pair.placed() == started
     assert "8081" in first.docker("ps", "--format={{.Ports}}")
+
+
+def test_no_packet_is_fragmented_over_a_vpn_and_doctor_names_what_a_host_lacks(pair: Cluster, tmp_path: Path) -> None:
+    for host in pair.hosts:
+        host.machine.run(["ip", "link", "set", "eth0", "mtu", "1280"])
+    first, second = pair.start_agents(2)
+    services = {"client": service(first, *SLEEP), "web": service(second, *answering("head -c 10000000 /dev/zero"))}
+    pair.deploy(second, {"name": "shop", "services": services})
+
+    def fragmented() -> int:
+        names, values = (line.split() for line in second.machine.run(["head", "-2", "/proc/net/snmp"]).splitlines())
+        return int(values[names.index("FragOKs")])
+
+    def findings(host: Host) -> dict[str, str]:
+        return {row["check"]: f"{row['verdict']}: {row['what']}" for row in host.agent.gary("doctor")["findings"]}
+
+    before, download = fragmented(), f"timeout 20 nc web {PORT} < /dev/null | wc -c"
+    pair.eventually(lambda: Inside(first, "client/1").run("sh", "-c", download).strip() == "10000000", 60.0, "10 MB")
+    assert fragmented() - before < 50, "only the probes are too large"
+    assert findings(first)["tunnel"].startswith("ok: packets of 1216 bytes reach h2")
+    assert findings(first)["features"].startswith("ok: ")
+
+    (refusal := tmp_path / "mount").write_text("#!/bin/sh\necho unknown filesystem type >&2; exit 32\n")
+    refusal.chmod(0o755)
+    second.machine.run(["sh", "-ec", f"mount --bind {refusal} $(which mount)"])
+    assert re.fullmatch("warning: replication does not work .*unknown filesystem type", findings(second)["features"])
+    second.machine.run(["sh", "-ec", "umount --lazy $(which mount)"])
+    assert findings(second)["features"].startswith("ok: ")
+    assert not second.machine.outside(second.agent.directory / "trial").exists()
 
 
 @pytest.mark.soak

@@ -36,8 +36,15 @@ def test_a_healthy_cluster_passes_all_checks(seed: int) -> None:
     for host in cluster.hosts:
         found = verdicts(cluster, host)
         assert {verdict for verdict, _ in found.values()} == {"ok"}, found
-        assert list(found) == ["conditions", "engine docker", *CHECKS]
+        assert list(found) == ["conditions", "engine docker", "features", *CHECKS]
     assert "reachable from n1, n2, n3" in verdicts(cluster, cluster.hosts[0])["address"][1]
+
+
+def test_a_host_that_cannot_replicate_says_so_before_anything_is_deployed() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.hosts[0].lacks_btrfs = True
+    (verdict, what), other = (verdicts(cluster, host)["features"] for host in cluster.hosts)
+    assert (verdict, other[0], what.startswith("replication does not work on this host: ")) == ("warning", "ok", True)
 
 
 def test_an_agent_reports_that_it_has_stalled() -> None:

@@ -182,3 +182,17 @@ def test_each_live_node_counts_once_among_those_that_declined() -> None:
             assert (row["asked"], sorted(row["declined"].values())) == (alive, [alive - 2, 2]), row
             assert "failed" not in repr(row)
         cluster.kill(cluster.hosts[alive - 1])
+
+
+def test_a_range_with_the_address_of_a_peer_behind_the_default_route_is_not_chosen() -> None:
+    cluster = Cluster(2, 1, has_private_networks=True)
+    first, peer = cluster.hosts
+    peer.address = f"{A[9]}:7946"
+    cluster.form()
+    first.private_network.routes = routes_except([A])
+    cluster.run(ROUTES_READ_S)
+    cluster.deploy(first, blog_on(first))
+    cluster.run(30.0)
+    assert ranges_on(first) == []
+    first.private_network.routes = routes_except([A, B])
+    assert cluster.run_until(lambda: ranges_on(first) == [B], 3 * ROUTES_READ_S)

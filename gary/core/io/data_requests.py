@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from gary.core.io.io_requests import DataIoRequest
 from gary.data.base import DataMount, FoundData
@@ -42,6 +43,19 @@ class CheckDataHost(DataIoRequest[int]):
 @dataclass(frozen=True, slots=True)
 class CheckReplicationHost(DataIoRequest[tuple[str, ...]]):
     """Request for the reasons why this host cannot keep replicated data, such as missing packages. It never fails."""
+
+
+class Feature(Enum):
+    """What a host that runs containers may still be unable to do."""
+
+    FILES = auto()
+    COPIES = auto()
+    REPLICATION = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class TryFeatures(DataIoRequest[tuple[tuple[Feature, str], ...]]):
+    """Request for the features that do not work on this host, each with the cause. It never fails."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from gary.network.base import PrivateNetwork, Taken, Wanted
+from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Volume
 from gossip.transport import Credentials
 
@@ -219,6 +219,13 @@ class ProbeTunnel(IoRequest[Mapping[bytes, int]]):
     """Request to measure the path MTU to each WireGuard peer. Returns sizes by peer key; 0 if no packet got through."""
 
     wanted: Wanted
+
+
+@dataclass(frozen=True, slots=True)
+class FindRouteLimits(IoRequest[Mapping[bytes, int]]):
+    """Request for the largest packet that the host's route to a peer allows, by key, where that is below the MTU."""
+
+    peers: tuple[Peer, ...]
 
 
 @dataclass(frozen=True, slots=True)

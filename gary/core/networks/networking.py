@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 from ipaddress import IPv4Network
 
 from gary.core.advertising import Settings
@@ -98,6 +98,8 @@ class Networking:
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
         self._routes = RangeSet()
         """The same ranges, each owned by the id of its network."""
+        self._peer_addresses = 0, RangeSet()
+        """The number of known nodes, and their addresses. These are read again whenever the routes are."""
         self._inspect_error = ""
         """The error from the last attempt to list this host's routes, or empty."""
         self._applied: Wanted | None = Wanted()
@@ -128,9 +130,17 @@ class Networking:
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
         own = (network_id(deployment, network) for network in self._deployments[deployment].network_state.networks)
-        return self._cache.ranges().plus(self._routes).without((deployment, *own))
+        return self._cache.ranges().plus(self._routes).plus(self.peer_addresses()).without((deployment, *own))
+
+    def peer_addresses(self) -> RangeSet:
+        """Return the peers' addresses in ``space``. A network there would hide a peer behind the default route."""
+        if self._peer_addresses[0] != self._swim.known:
+            found = (_ipv4_of(member.address) for member in self._swim.members() if member.status.live)
+            self._peer_addresses = self._swim.known, RangeSet.of(ip for ip in found if ip and ip[0] in self.space)
+        return self._peer_addresses[1]
 
     def list_routes(self) -> None:
+        self._peer_addresses = 0, RangeSet()
         self._questions.ask(ListRoutes(), self._on_routes, self._on_routes_error)
 
     def _watch_routes(self, now: float) -> None:
@@ -427,3 +437,11 @@ class Networking:
         ) and node not in self._conditions.answering
         is_probed = node in self._paths.probed
         return Peer(wireguard_public(profile.key), endpoint, tuple(subnets), is_lost, probe_address(node), is_probed)
+
+
+@lru_cache(8192)
+def _ipv4_of(address: str) -> IPv4Network | None:
+    try:
+        return IPv4Network(address.rpartition(":")[0])
+    except ValueError:  # It is a host name, or an IPv6 address.
+        return None

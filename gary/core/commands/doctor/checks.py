@@ -22,6 +22,7 @@ CHECKS: tuple[Check, ...] = (
     conditions.conditions,
     conditions.applications,
     host.engines,
+    host.features,
     host.disk,
     host.logs,
     host.privacy,

@@ -42,13 +42,23 @@ from gary.core.deployments.data import backup_history
 from gary.core.deployments.health.problems import of_backups, of_fault, of_group
 from gary.core.host.host_policy import ALL
 from gary.core.io.certificate_requests import YEARS
-from gary.core.io.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
+from gary.core.io.data_requests import Feature, TryFeatures
+from gary.core.io.io_requests import (
+    DiskFacts,
+    FindRouteLimits,
+    InspectDisk,
+    ListRoutes,
+    MeasureLogs,
+    ProbePort,
+    ProbeTunnel,
+)
 from gary.core.node_profile import PROTOCOL
 from gary.core.tasks import TaskFailed, TimedOut
 from gary.errors import CommandError
 from gary.identity import NodeId, service_of
 from gary.network.base import Wanted
 from gary.operations import Operation
+from gary.spec import RuntimeName
 from gossip import Status
 
 CLOCKS_MAX = 5
@@ -77,6 +87,7 @@ class _Examination:
         self._node = here
         self._others = sorted(node for node in here.cluster.alive if node != here.node)
         self._disk = DiskFacts("the state directory", failure=f"reading timed out after {EXAMINATION_WAIT_S:g} s")
+        self._lacking_features: tuple[tuple[Feature, str], ...] | None = None
         self._logs: tuple[LogFacts, ...] = ()
         self._clocks: list[ClockFacts] = []
         self._dials: list[DialFacts] = []
@@ -94,6 +105,8 @@ class _Examination:
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
         steps = [self._survey(), self._inspect_disk(), self._measure_logs(), *map(self._compare_clock, asked)]
         steps += self._list_host_access(), *map(self._ask_to_dial, asked[:DIALS_ASKED_MAX])
+        if RuntimeName.DOCKER in here.engines.answering():
+            steps.append(self._try_features())
         if here.networks.are_on:
             steps += self._probe_tunnel(), self._list_routes()
         with suppress(TimedOut):
@@ -106,6 +119,9 @@ class _Examination:
         volumes, held = [each for some in seen.found.values() for each in some], sorted(here.deployments.items())
         if not seen.failures.keys() & {*here.engines.answering()}:
             self.host_access = [row for id, each in held for row in needs_of(id, each.state, volumes)]
+
+    async def _try_features(self) -> None:
+        self._lacking_features = await self._node.tasks.io(TryFeatures())
 
     async def _inspect_disk(self) -> None:
         self._disk = await self._node.tasks.io(InspectDisk())
@@ -130,11 +146,17 @@ class _Examination:
         self._tunnel = replace(facts, failure=f"timed out after {EXAMINATION_WAIT_S:g} s")
         try:
             sizes = await here.tasks.io(ProbeTunnel(Wanted(here.networks.networks(), tuple(tried.values()))))
+            limits = await here.tasks.io(FindRouteLimits(tuple(tried.values())))
         except TaskFailed as error:
             self._tunnel = replace(facts, failure=error.message)
             return
         paths = (
-            PathFacts(here.cluster.display_name(node), peer.endpoint.rpartition(":")[2], sizes[peer.key])
+            PathFacts(
+                here.cluster.display_name(node),
+                peer.endpoint.rpartition(":")[2],
+                sizes[peer.key],
+                limits.get(peer.key, 0),
+            )
             for node, peer in tried.items()
             if peer.key in sizes
         )
@@ -148,7 +170,7 @@ class _Examination:
         except TaskFailed as error:
             taken, failure = (), error.message
         used = tuple(IPv4Network(network.addresses) for network in networks.networks())
-        routes = tuple(route.addresses for route in taken if not route.network)
+        routes = (*(route.addresses for route in taken if not route.network), *networks.peer_addresses())
         self._ranges = RangeFacts(networks.space, used, routes, failure)
 
     async def _survey(self) -> None:
@@ -212,6 +234,7 @@ class _Examination:
             disk=self._disk,
             write_failure=next(filter(None, failures), ""),
             engines=here.engines.facts(),
+            lacking_features=self._lacking_features,
             unrotated_logs=self._logs,
             version=here.settings.version,
             protocol=PROTOCOL,

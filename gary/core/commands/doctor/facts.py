@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from gary.core.host.engines import EngineFacts
+from gary.core.io.data_requests import Feature
 from gary.core.io.io_requests import DiskFacts
 from gary.core.node_profile import Amounts
 from gary.host_faults import Condition
@@ -175,12 +176,14 @@ class NetworkFacts:
 class PathFacts:
     """The result of an MTU probe through the WireGuard tunnel to a live peer, which listens on UDP ``port``.
 
-    ``size_bytes`` is the largest packet that made the round trip, or 0 if none did.
+    ``size_bytes`` is the largest packet that made the round trip, or 0 if none did. ``limit_bytes`` is the largest
+    that Gary sends, if the route to the peer has a low MTU.
     """
 
     peer: str
     port: str
     size_bytes: int
+    limit_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +236,8 @@ class HostFacts:
     write_failure: str | None = None
     """The error of the last disk write, or empty if the write succeeded."""
     engines: tuple[EngineFacts, ...] | None = None
+    lacking_features: tuple[tuple[Feature, str], ...] | None = None
+    """Each with its cause. None if Docker does not answer."""
     unrotated_logs: tuple[LogFacts, ...] = ()
     version: str = ""
     protocol: int = 0

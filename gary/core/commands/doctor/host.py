@@ -9,6 +9,7 @@ from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, severity_of, worst
 from gary.core.commands.node_names import counted, listed
 from gary.core.host.engines import START_ENGINE
+from gary.core.io.data_requests import Feature
 from gary.shell_commands import shell_command
 
 FREE_BYTES_LOW = 1024**3
@@ -18,6 +19,24 @@ FREE_FILES_MIN = 1_000
 LOG_BYTES_LARGE = 500 * 1024**2
 """The size of one service's unrotated logs on a host from which they are reported."""
 _MAKE_ROOM = "free up disk space, but do not prune volumes: Docker counts the volumes of stopped services as unused"
+
+_LACKING = {
+    Feature.FILES: (
+        "secrets, configs and uploaded files do not work on this host",
+        "services that mount them cannot start here, and data cannot be moved, backed up or replicated",
+        "use an engine that sees the host's files, such as the package docker.io; Docker from snap does not",
+    ),
+    Feature.COPIES: (
+        "moves and backups do not work on this host",
+        "data cannot be copied to or from this host",
+        "correct that cause; in LXC, enable nesting",
+    ),
+    Feature.REPLICATION: (
+        "replication does not work on this host",
+        "it can neither run a replicated service nor keep a copy of one",
+        "it needs root, btrfs and loop devices; RHEL has no btrfs, and in LXC, set replication_dir to a btrfs",
+    ),
+}
 
 
 def agent(facts: HostFacts) -> Iterable[Finding]:
@@ -129,6 +148,15 @@ def engines(facts: HostFacts) -> Iterable[Finding]:
         else:
             why = "replicas that use this engine are moved to other nodes"
             yield Finding(check, Severity.PROBLEM, f"the engine is not responding{reason}", why, START_ENGINE)
+
+
+def features(facts: HostFacts) -> Iterable[Finding]:
+    """Name the features that do not work on this host, although it runs containers."""
+    for feature, cause in facts.lacking_features or ():
+        what, why, remedy = _LACKING[feature]
+        yield Finding("features", Severity.WARNING, f"{what}: {cause}", why, remedy)
+    if facts.lacking_features == ():
+        yield Finding("features", Severity.OK, "mounted files, moves and replication work on this host")
 
 
 def host_access(facts: HostFacts) -> Iterable[Finding]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from ipaddress import collapse_addresses
 
-from gary.core.commands.doctor.facts import HostFacts
+from gary.core.commands.doctor.facts import HostFacts, PathFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
-from gary.network.base import MTU_MIN
+from gary.network.base import MTU_MIN, PROBE_SIZES_BYTES
 
 
 def network(facts: HostFacts) -> Iterable[Finding]:
@@ -31,7 +31,7 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
     if probe is None:
         return
     blocked = [f"{path.peer} (UDP port {path.port})" for path in probe.paths if not path.size_bytes]
-    low_mtu = [path for path in probe.paths if 0 < path.size_bytes < probe.mtu]
+    low_mtu = [path for path in probe.paths if 0 < path.size_bytes < _size_to_expect(path, probe.mtu)]
     if blocked:
         why = "the agents can communicate, but container traffic to those hosts fails unless a third host relays it"
         remedy = (
@@ -53,8 +53,15 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
             "tunnel", Severity.OK, "the tunnel was not tested: no other live host shares a network with this one"
         )
     elif not blocked and not low_mtu:
-        peers = listed([path.peer for path in probe.paths])
-        yield Finding("tunnel", Severity.OK, f"packets of {probe.mtu} bytes reach {peers}")
+        for limit in sorted({path.limit_bytes for path in probe.paths}):
+            peers = listed([path.peer for path in probe.paths if path.limit_bytes == limit])
+            cause = "; the MTU of the route allows no larger ones" * bool(limit)
+            yield Finding("tunnel", Severity.OK, f"packets of {limit or probe.mtu} bytes reach {peers}{cause}")
+
+
+def _size_to_expect(path: PathFacts, mtu: int) -> int:
+    """Probes have only certain sizes, so the largest that fits a route may be a little below its limit."""
+    return max(size for size in PROBE_SIZES_BYTES if size <= path.limit_bytes) if path.limit_bytes else mtu
 
 
 def _mtu_remedy(size_bytes: int) -> str:
