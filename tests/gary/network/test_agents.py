@@ -56,9 +56,9 @@ def test_a_removed_application_leaves_no_network_even_where_the_agent_was_down(h
     def left(host: Host) -> list[str]:
         networks = [network["Name"] for network in host.engine.ask("GET", "/networks")]
         words = [*networks, *host.machine.run(["ip", "link"]).split()]
-        in_router = host.machine.run(
-            ["ip", "netns", "exec", ROUTER, "sh", "-ec", "ip route | sed /^default/d; wg show all peers"]
-        )
+        # A restarted agent may remove the router with the last network, and then set it up empty.
+        listing = f"ip netns exec {ROUTER} sh -ec 'ip route | sed /^default/d; wg show all peers' || echo no router"
+        in_router = host.machine.run(["sh", "-c", listing])
         return [word for word in words if word.startswith("gary")] + in_router.splitlines()
 
     hosts.eventually(lambda: not left(first), DEPLOY_TIMEOUT_S, "nothing is left where a container stopped slowly")
