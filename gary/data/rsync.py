@@ -157,8 +157,8 @@ async def copy_locally(data: int, stage: int, skipped: Collection[str] = ()) -> 
 
 
 def _sandbox(*binds: Bind) -> Sandbox:
-    # Without /proc, rsync 3.5 cannot change the mode of a device or socket, so it must create them with their own.
-    return Sandbox(("rsync",), binds, umask=0)
+    # rsync 3.5 needs /proc/self/fd for the modes of devices and sockets, and before Linux 6.13 also for ACLs.
+    return Sandbox(("rsync",), binds, has_proc=True)
 
 
 def can_negotiate() -> bool:

@@ -1,8 +1,8 @@
 """Run a program as root, confined by bubblewrap to the system's programs and to the files that it is given.
 
-The program has its own mount, process and network namespaces, no ``/proc``, and only capabilities that apply to files
-which it can reach by name. Files are given as open descriptors, so a symbolic link cannot redirect a mount. The program
-and its children are killed when the *thread* that started them ends.
+The program has its own mount, process and network namespaces, and only capabilities that apply to files which it can
+reach by name. Files are given as open descriptors, so a symbolic link cannot redirect a mount. The program and its
+children are killed when the *thread* that started them ends.
 
 bubblewrap is started through its dynamic loader. AppArmor chooses a profile by the path that is executed, and Ubuntu's
 profile for ``/usr/bin/bwrap`` denies all capabilities in the sandbox, even to root. The loader grants nothing:
@@ -69,7 +69,7 @@ class Sandbox:
     ``has_network``: it shares the host's network, and can read the resolver's settings and the CA certificates.
     ``environment``: its variables. None is inherited, and other users cannot see them.
     ``capabilities``: those that it needs in addition, without ``CAP_``.
-    ``umask``: its umask, or -1 for that of this process.
+    ``has_proc``: it gets a read-only ``/proc`` with only its own processes.
     """
 
     programs: tuple[str, ...]
@@ -78,7 +78,7 @@ class Sandbox:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     hostname: str = "gary"
     capabilities: tuple[str, ...] = ()
-    umask: int = -1
+    has_proc: bool = False
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
@@ -94,7 +94,7 @@ class Sandbox:
         environment = {"PATH": f"{_PROGRAMS}:{_SYSTEM_PATH}", "LC_ALL": "C", **self.environment}
         descriptors = [bind.descriptor for bind in self.binds]
         # The new session has no terminal. With bubblewrap's --new-session, ``kill`` would not reach the program.
-        return {"env": environment, "pass_fds": descriptors, "cwd": "/", "start_new_session": True, "umask": self.umask}
+        return {"env": environment, "pass_fds": descriptors, "cwd": "/", "start_new_session": True}
 
     async def run(self, *arguments: str) -> str:
         """Run a program that prints little, and return its output. Raises ``DataError`` if it fails.
@@ -132,6 +132,8 @@ class Sandbox:
         for name in self.programs:
             yield from ("--ro-bind", find_program(name), f"{_PROGRAMS}/{name}")
         yield from ("--dev", "/dev")
+        if self.has_proc:  # bubblewrap's own init must be absent, because its link "exe" leads to a writable host file.
+            yield from ("--as-pid-1", "--proc", "/proc", "--remount-ro", "/proc")
         for bind in self.binds:
             yield from ("--bind-fd" if bind.is_writable else "--ro-bind-fd", str(bind.descriptor), bind.target)
         yield from ("--remount-ro", "/", "--chdir", "/")

@@ -68,9 +68,11 @@ async def _check(programs: tuple[str, ...], capabilities: tuple[str, ...], scrip
     for name in programs:
         trials += (f"{name} --version", f"run {name} in bubblewrap", f"install the package {package_of(name)}")
     trials += (script, "use root's capabilities in bubblewrap", _ALLOW)
+    if "rsync" in programs:
+        trials += ("rsync -aA /dev/check /dev/copy", "copy files with rsync in bubblewrap", "upgrade rsync and Gary")
     try:
         with paths.opened(Path("/usr")) as data:
-            sandbox = Sandbox(programs, (Bind(data, "/data"),), capabilities=capabilities)
+            sandbox = Sandbox(programs, (Bind(data, "/data"),), capabilities=capabilities, has_proc="rsync" in programs)
             failure = await sandbox.run("sh", "-c", _TRY_EACH, "sh", *trials)
     except (DataError, OSError) as error:
         fix = "upgrade it, and allow the agent to create namespaces"

@@ -78,7 +78,7 @@ def write_files(root: Path, files: Mapping[str, str], mode: int = 0o644) -> None
         (root / name).chmod(mode)
 
 
-def create_system(root: Path, suite: str) -> None:
+def create_system(root: Path, suite: str, more_packages: str = "") -> None:
     """Create a bare system with this checkout's package in /root. Its caches let apt and pip work without a network."""
     builder = root.with_name("builder")
     with ThreadPoolExecutor() as pool:
@@ -87,7 +87,7 @@ def create_system(root: Path, suite: str) -> None:
         _run_in(root, "apt-get update --error-on=any", "apt-get install --yes --download-only docker.io")
         shutil.copy(package.result(), root / "root")
     shutil.move(builder / "wheels", root / "srv")
-    _run_in(root, "cd", "apt-get install --yes --download-only python3-venv sudo ./gary_*.deb")
+    _run_in(root, "cd", f"apt-get install --yes --download-only python3-venv sudo {more_packages} ./gary_*.deb")
     write_files(root, _OFFLINE)
     (root / "usr/sbin/policy-rc.d").unlink()
     (root / "etc/resolv.conf").write_text("")
@@ -105,7 +105,7 @@ def _copy_base(suite: str, root: Path) -> None:
 
 
 def _bootstrap(root: Path, suite: str) -> None:
-    apt = run("apt-config", "dump", "Acquire::http") + '\nAcquire::Languages "none";\n'
+    apt = run("apt-config", "dump", "Acquire::http", "Acquire::Check-Valid-Until") + '\nAcquire::Languages "none";\n'
     write_files(root, {**_SETTINGS, "etc/apt/apt.conf.d/host": apt, "etc/hosts": Path("/etc/hosts").read_text()})
     # usr-is-merged avoids usrmerge, which would pull in Perl.
     run(*ISOLATED, "debootstrap", "--variant=minbase", "--include=usr-is-merged", suite, root, debian_mirror())
@@ -133,16 +133,22 @@ def _make_package(directory: Path, suite: str, source: Path) -> Path:
     return package
 
 
-def _make_package_in(root: Path, source: Path) -> None:
-    """Build the package with this machine's pip index and CAs, and leave it at the top of ``root``."""
+def copy_checkout(root: Path, source: Path) -> str:
+    """Copy ``source`` to /checkout. Return the variables with which pip uses this machine's index and CAs there."""
     shutil.copytree(source, root / "checkout", ignore=shutil.ignore_patterns(".*", "build", "tests", "__pycache__"))
     shutil.copy(os.environ.get("PIP_CERT") or ssl.get_default_verify_paths().cafile, root / "host-ca.pem")
     index = f"PIP_INDEX_URL={shlex.quote(url)}" if (url := os.environ.get("PIP_INDEX_URL")) else ""
+    return f"PIP_CERT=/host-ca.pem {index}"
+
+
+def _make_package_in(root: Path, source: Path) -> None:
+    """Build the package, and leave it at the top of ``root``."""
+    variables = copy_checkout(root, source)
     _run_in(
         root,
         "apt-get update --error-on=any",
         "apt-get install --yes --no-install-recommends make python3 python3-venv",
-        f"export PIP_CERT=/host-ca.pem {index}",
+        f"export {variables}",
         "make -C /checkout package DIST=/",
         _DOWNLOAD_WHEELS.format("", "/checkout"),
     )

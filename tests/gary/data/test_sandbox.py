@@ -54,3 +54,14 @@ async def test_a_confined_program_reaches_only_its_data(tmp_path: Path, *, is_wr
     writing = "cap_chown,cap_dac_override,cap_fowner,cap_fsetid,cap_mknod,cap_setfcap"
     assert capabilities[0] == f"Current: {writing if is_writable else 'cap_dac_override'}=eip"
     assert any("no-new-privs=1" in line for line in capabilities)
+
+
+async def test_proc_shows_only_the_program_and_leads_to_nothing_that_it_can_change(tmp_path: Path) -> None:
+    require_copying()
+    with opened(write(tmp_path / "data/file", "data").parent) as descriptor:
+        sandbox = Sandbox(("find",), (Bind(descriptor, "/data", is_writable=True),), has_proc=True)
+        assert await sandbox.run("sh", "-c", "exec 7< /data; cat /proc/self/fd/7/file") == "data"
+        assert await sandbox.run("sh", "-c", "echo /proc/[0-9]*; ls /proc/1/fd") == "/proc/1\n0\n1\n2\n"
+        assert await sandbox.run("sh", "-c", "find /proc -type f -writable 2> /dev/null; true") == ""
+        with pytest.raises(DataError, match="Read-only file system"):
+            await sandbox.run("sh", "-c", "chmod --reference /proc/1/exe /proc/1/exe")
