@@ -16,7 +16,8 @@ _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 class Suite:
     """The package lists of a suite. Its methods raise ``CommandError``."""
 
-    def __init__(self, state: Path) -> None:
+    def __init__(self, state: Path, architecture: str) -> None:
+        self._architecture = architecture
         self._state = state
 
     def update(self) -> None:
@@ -49,13 +50,15 @@ class Suite:
             "APT::Sandbox::User": "root",
             "APT::Update::Error-Mode": "any",
         }
+        if self._architecture:
+            options |= dict.fromkeys(("APT::Architecture", "APT::Architectures"), self._architecture)
         flags = [f"--option={key}={value}" for key, value in options.items()]
         command = ["env", f"--chdir={self._state}", "LC_ALL=C", program, "-qq", *flags, *words]
         return run(command, timeout_s=DOWNLOAD_TIMEOUT_S)
 
 
 @contextlib.contextmanager
-def suite(name: str) -> Iterator[Suite]:
+def suite(name: str, architecture: str = "") -> Iterator[Suite]:
     """Yield the suite ``name``. Apt uses a temporary state directory, so the machine's own state is unchanged."""
     with tempfile.TemporaryDirectory() as directory:
         state = Path(directory)
@@ -63,7 +66,7 @@ def suite(name: str) -> Iterator[Suite]:
             (state / below).mkdir(parents=True)
         (state / "status").touch()
         (state / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {debian_mirror()} {name} main\n")
-        packages = Suite(state)
+        packages = Suite(state, architecture)
         packages.update()
         yield packages
 

@@ -22,7 +22,7 @@ from gary.cli.exit_codes import AgentUnreachable, LongError
 from gary.cli.key_file import FILE_NAME
 from gary.python_subprocess import module_command
 
-START_TIMEOUT_S = 30.0
+START_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.05
 LOG_LINES_SHOWN = 15
