@@ -174,7 +174,7 @@ soak-networks: ## Private networks, proxies and ssh on real engines
 soak-upgrades: ## Upgrades from every release, and downgrades
 	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
 
-soak-package: ## The tests of `make booted` on Debian 13
+soak-package: ## The tests of `make booted` on Debian 13, replacing hosts under HTTPS, Debian sid and arm64
 	$(PYTEST) -m "booted and soak" $(BOOTED)
 
 soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw

@@ -26,7 +26,7 @@ SHARED = Path("/run/shared")
 """The path of the writable directory inside the guest."""
 MACHINE = "10.0.2.100"
 """The address at which the guest reaches ``Ports.machine``."""
-MEMORY_MB = 1536
+MEMORY_MB = 4096
 _BOOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 
 _INIT = f"""#!/busybox sh
@@ -126,7 +126,7 @@ def run_in_guest(
 
 def _qemu(kernel: Path, shared: Path, ports: Ports | None) -> list[str]:
     return [
-        *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", str(MEMORY_MB)),
+        *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "2", "-m", str(MEMORY_MB)),
         *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
         *("-kernel", str(kernel / "boot" / f"vmlinuz-{_release(kernel)}"), "-initrd", str(shared / "initramfs.cpio")),
         *("-append", "console=ttyS0 quiet panic=-1 mitigations=off"),
