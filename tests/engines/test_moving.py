@@ -41,6 +41,13 @@ def move_held_at(step: str, hosts: Cluster, shop: Databases, source: Host, targe
     (ledger / "a-gate").write_text(mark)
     (ledger / "z-gate").write_text(mark)
     command = PRESENT.command("move", "shop/db", "--to", target.name)
+
+    def is_target_ready() -> bool:
+        return any(
+            row["name"] == target.name and "docker" in row["runtimes"] for row in source.agent.gary("nodes")["nodes"]
+        )
+
+    hosts.eventually(is_target_ready, TIMEOUT_S, "an agent that has just started has advertised its engine")
     with contextlib.ExitStack() as stack, contextlib.ExitStack() as first_pass:
         is_copying = first_pass.enter_context(gate(ledger / "z-gate"))
         log = stack.enter_context(source.agent.log.open("ab"))
