@@ -16,6 +16,7 @@ effects in order. Network input never raises an exception: invalid input is drop
 
 from __future__ import annotations
 
+import math
 import random
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -63,6 +64,8 @@ from gossip.suspicion import Evidence
 from gossip.transport import HUNG_UP, Lane, Peer
 from gossip.view import View
 
+# A node that has peers gets an ack or a nack for each probe, so this many intervals without a frame are a gap.
+_SILENT_INTERVALS: Final = 3
 _PEERS_MAX: Final = 256
 # Average number of members in a large cluster that gossip to a recently dead member in each round.
 _GOSSIP_TO_DEAD_PEERS: Final = 10
@@ -163,6 +166,8 @@ class Swim:
         # These change with every frame, and attributes are faster than the dict of counters.
         self._frames_received = 0
         self._bytes_received = 0
+        self._received_at = math.inf
+        self._reconnected_at = -math.inf
 
     # Queries
 
@@ -201,6 +206,11 @@ class Swim:
     def last_heard(self, node: str) -> float | None:
         """Return when the last frame arrived directly from ``node``, or None if none has."""
         return self._membership.heard_at(node)
+
+    @property
+    def reconnected_at(self) -> float:
+        """When a frame last arrived after none had for several probe intervals, as after a gap or a pause."""
+        return self._reconnected_at
 
     def round_trip(self, node: str) -> RoundTrip | None:
         """Return the measured round-trip time to ``node``, or None if this node has not probed it successfully."""
@@ -415,6 +425,9 @@ class Swim:
     def receive(self, sender: str, lane: Lane, frame: bytes, now: float) -> list[Effect]:
         """Handle a frame from ``sender``, as identified by the transport. It is dropped if it names another sender."""
         self._outbox.now = now
+        if now > self._received_at + _SILENT_INTERVALS * self._config.probe_interval_s:
+            self._reconnected_at = now
+        self._received_at = now
         self._frames_received += 1
         self._bytes_received += len(frame)
         try:

@@ -827,6 +827,7 @@ def test_a_node_that_rejoins_through_a_peer_with_an_outdated_root_ca_converges(s
     # Join immediately: once the two reconnect as former peers, the partitioned node learns of the new root CA.
     token = cluster.invite(behind)
     cluster.start(back)
-    assert cluster.command(back, "join", {"token": token, "peer": behind.address}).error is None
+    refusal = cluster.command(back, "join", {"token": token, "peer": behind.address}).error
+    assert refusal is None or "current CA key" in str(refusal), "only a reconnection that wins the race may refuse it"
     cluster.heal()
     assert cluster.run_until(lambda: not liveness(cluster), 90.0, 1.0), liveness(cluster)

@@ -201,7 +201,8 @@ class Candidacy:
             return None
         if self._connected_at == math.inf:
             return group.is_due(missing_since + ISOLATED_S) or None
-        return group.is_due(max(missing_since + STAGGER_S, self._connected_at + LISTEN_S)) or None
+        connected_at = max(self._connected_at, here.swim.reconnected_at)  # A short gap ends before all peers are dead.
+        return group.is_due(max(missing_since + STAGGER_S, connected_at + LISTEN_S)) or None
 
     def _is_election_due(self) -> bool:
         group, record, here = self._group, self._group.record, self._group.here
