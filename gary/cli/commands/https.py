@@ -14,7 +14,7 @@ from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_document, print_stdout, wrapped
+from gary.cli.terminal import print_document, print_json, print_stdout, wrapped
 from gary.host_and_port import split_address
 
 _INGRESS = "".join(f"\n      - {{target: {port}, published: {port}, mode: ingress}}" for port in (80, 443))
@@ -50,6 +50,9 @@ def https(
         address = None if address is None else checked_address(str(ip_address(address)))
     except ValueError as error:
         raise BadInput(f"invalid --address: {error}", hint="for a DNS name or a claim command, use --print") from error
+    if prints and as_json:
+        print_json({"compose_file": _compose_file(address)})
+        return
     if prints:
         print_document(_compose_file(address))
         return

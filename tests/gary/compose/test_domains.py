@@ -99,3 +99,8 @@ def test_two_sites_may_both_call_their_service_web_without_a_warning(gary, warni
     spec = parse(gary, {"networks": {"proxy": {"external": True}}}, networks=["proxy"])
     blog = {"application": "blog", "service": "web", "aliases": []}
     assert len(clash_warnings(spec, {"proxy": [blog]})) == warnings
+
+
+def test_the_printed_file_is_wrapped_in_json_on_request():
+    plain, wrapped = (CliRunner().invoke(app, ["https", "--print", *more]).stdout for more in ([], ["--json"]))
+    assert json.loads(wrapped)["compose_file"].strip() == plain.strip()
