@@ -212,7 +212,7 @@ def test_a_node_follows_its_address_unless_that_is_configured(pair: Cluster) -> 
     first.agent.start(arguments=["--advertise", first.agent.address])
     with changed_address(first):
         timed(pair, "a lost address is reported", lambda: reports(second, HostFault.ADDRESS_GONE))
-        assert HostFault.ADDRESS_GONE.cause in execute().talk
+        timed(pair, "exec names the cause", lambda: HostFault.ADDRESS_GONE.cause in execute().talk)
         for host in (first, second):
             found = host.agent.run("doctor", "--json").json()["findings"]
             assert HostFault.ADDRESS_GONE.cause in str(found)

@@ -90,3 +90,17 @@ def test_a_plain_process_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Engines, "runtime_of", lambda *_: "process")
     with pytest.raises(CommandError, match="web/1 is a plain process on"):
         ticket(scene, scene.relay, "web")
+
+
+def test_an_agent_that_has_not_heard_from_its_engine_does_not_call_the_container_missing() -> None:
+    cluster = Cluster(1, seed=1)
+    (host,) = cluster.hosts
+    cluster.form()
+    settled(cluster, app(1))
+    arguments = {"app": "shop", "slot": "web", "kind": "exec"}
+    cluster.restart(host)
+    assert next(iter(cluster.operator(host).command(ops.CONTAINER_TICKET, arguments)))["slot"] == "web/1"
+    host.engine_hangs = True
+    cluster.restart(host)
+    with pytest.raises(CommandError, match=f"cannot reach web/1: the docker engine on {host.name} is not responding"):
+        list(cluster.operator(host).command(ops.CONTAINER_TICKET, arguments))

@@ -68,3 +68,20 @@ def test_logs_warn_once_about_a_node_that_does_not_respond(follow: bool) -> None
         "hello",
         f"gary: some log lines are missing: {unreachable.name} is not responding; see 'gary nodes'",
     ]
+
+
+def test_logs_are_complete_right_after_an_agents_restart_and_name_an_engine_that_is_down() -> None:
+    cluster = cluster_with_logs("hello\n")
+    here, other = (host for host in cluster.hosts if host.engine.present(cluster.clock.now))
+
+    def lines_of(host: Host) -> list[str]:
+        items = cluster.operator(here).command(ops.LOGS, {"app": "shop"})
+        return [item["line"] for item in items if item["node_name"] == host.name]
+
+    cluster.restart(here)
+    assert lines_of(here) == ["hello"]
+    other.engine.go_down()
+    cluster.driver.engine_changed(other)
+    cluster.run(1.0)
+    notice = f"gary: some log lines are missing: the docker engine on {other.name} is not responding; see 'gary nodes'"
+    assert lines_of(other) == [notice]

@@ -13,7 +13,7 @@ from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import forward
-from gary.core.commands.preconditions import check_is_application
+from gary.core.commands.preconditions import check_is_application, engine_trouble, wait_for_first_listing
 from gary.core.commands.slot_names import find_slot
 from gary.core.content.io_requests import OfferContainer
 from gary.core.content.tickets import TicketOwner
@@ -56,6 +56,7 @@ def forwarded_owner(command: Command) -> TicketOwner:
 async def offer(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """Reply with a ticket for one stream to a local container, and log who got it."""
     slot, kind, is_privileged, owner = command["slot"], _kind(command), command["privileged"], forwarded_owner(command)
+    await wait_for_first_listing(here)
     name, container = here.settings.name, _running_container(here, deployment, slot)
     if here.engines.runtime_of(container.id) == RuntimeName.PROCESS:
         message = f"{slot} is a plain process on {name}, not a container"
@@ -80,7 +81,10 @@ def _running_container(here: CommandedNode, deployment: Deployment, slot: Slot) 
     of_slot = (container for container in here.engines.containers(deployment.id) if container.labels.slot == slot)
     running = [container for container in of_slot if container.state is ContainerState.RUNNING]
     if not running:
-        message = f"{slot} has no running container on {here.settings.name}"
+        trouble = engine_trouble(here, deployment.state, slot)
+        message = (
+            f"cannot reach {slot}: {trouble}" if trouble else f"{slot} has no running container on {here.settings.name}"
+        )
         raise CommandError(ErrorCode.CONFLICT, message, _see(deployment))
     return max(running, key=lambda container: (not here.engines.is_being_stopped(container), container.started_at_s))
 

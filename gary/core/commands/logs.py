@@ -18,6 +18,7 @@ from gary.core.commands.log_selection import (
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.peers import read_items
+from gary.core.commands.preconditions import engine_trouble, wait_for_first_listing
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Role, State
 from gary.core.io.effects import ReadLogs, StopLogs
@@ -86,7 +87,9 @@ class _LogSession:
 
     async def run(self, *, is_everywhere: bool) -> Json:
         here = self.here
+        await wait_for_first_listing(here)
         try:
+            self._report_engine_trouble()
             while (deployment := here.deployments.get(self._deployment)) is not None:
                 self._read_local()
                 if is_everywhere:
@@ -212,11 +215,20 @@ class _LogSession:
     def _report_missing(self, node: NodeId) -> None:
         """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage."""
         name = self.here.cluster.display_name(node)
-        notice = f"gary: some log lines are missing: {name} is not responding; see 'gary nodes'"
-        now = self.selection.timestamp(int(self.here.clock.wall_s() * 10**9))
         for slot in () if node in self._missed else self._slots_on(node):
             self._missed.add(node)
-            self.put({"slot": slot, "node_name": name, "stream": "stderr", "line": notice, **now})
+            self._put_notice(slot, name, f"{name} is not responding")
+
+    def _report_engine_trouble(self) -> None:
+        here = self.here
+        for slot in self._slots_on(here.node):
+            if cause := engine_trouble(here, here.deployments[self._deployment].state, slot):
+                self._put_notice(slot, here.settings.name, cause)
+
+    def _put_notice(self, slot: Slot, node_name: str, cause: str) -> None:
+        notice = f"gary: some log lines are missing: {cause}; see 'gary nodes'"
+        now = self.selection.timestamp(int(self.here.clock.wall_s() * 10**9))
+        self.put({"slot": slot, "node_name": node_name, "stream": "stderr", "line": notice, **now})
 
     def _slots_on(self, node: NodeId) -> list[Slot]:
         deployment = self.here.deployments.get(self._deployment)

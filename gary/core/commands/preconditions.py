@@ -6,7 +6,10 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.identity import NodeId, Slot, service_of
+
+FIRST_LISTING_WAIT_S = 2.0
+_POLL_S = 0.1
 
 
 def is_peer(deployment: Deployment, node: NodeId) -> bool:
@@ -28,6 +31,20 @@ def check_not_expelled(here: CommandedNode) -> None:
     if here.is_expelled:
         message = "this node was expelled from its cluster, so the change would not reach any other node"
         raise CommandError(ErrorCode.REFUSED, message, "run the command on another node")
+
+
+async def wait_for_first_listing(here: CommandedNode) -> None:
+    """An agent that has just started does not know yet which containers run."""
+    engines, until = here.engines, here.clock.now + FIRST_LISTING_WAIT_S
+    while any(map(engines.is_awaited, engines.names)) and here.clock.now < until:
+        await here.tasks.sleep(_POLL_S)
+
+
+def engine_trouble(here: CommandedNode, state: State, slot: Slot) -> str:
+    """Return why this node cannot see the container of ``slot``, or an empty string."""
+    service = state.services.get(service_of(slot))
+    runtime = None if service is None else here.engines.runtime_for(service)
+    return f"the {runtime} engine on {here.settings.name} is not responding" if runtime in here.engines.away() else ""
 
 
 def check_is_application(deployment: Deployment) -> None:
