@@ -75,7 +75,7 @@ def _print_records(agent: Client, address: str | None) -> None:
         places = [(split_address(row["address"])[0], f"  ({row['name']})") for row in rows]
         outcome = (
             "While a host is down, clients that try it wait for a timeout, and most browsers then try the next record. "
-            "Remove its record if it stays down."
+            "Remove its record if it stays down. To keep one address instead, add --address IP to this command."
         )
     else:
         places, outcome = [(address, "")], "If the proxy's host dies, the address moves with the proxy."
