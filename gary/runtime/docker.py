@@ -207,6 +207,9 @@ class DockerRuntime:
 
     async def containers(self, node: str | None) -> Sequence[Container]:
         label = api.LABEL_DEPLOYMENT if node is None else f"{api.LABEL_NODE}={node}"
+        # Docker 20.10 accepts no new connection while it shuts down, but lists stopping containers as running.
+        async with self._connection.engine(REQUEST_S_MAX):
+            await self._connection.ping()
         entries = await self._connection.containers(all=True, filters={"label": [label]})
         with self._connection.translated():
             listed = [summary for summary in map(api.summary_of, entries) if summary is not None]

@@ -36,6 +36,7 @@ def deploy(hosts: Cluster, **keys: object) -> Host:
     return the_holder(hosts, two)
 
 
+@pytest.mark.old_docker
 def test_the_address_leaves_a_stopping_container_without_waiting_for_its_engine(site: tuple[Cluster, Visitor]) -> None:
     hosts, client = site
     holder = deploy(hosts, command=["sh", "-c", SLOW_TO_EXIT], stop_signal="SIGTERM", stop_grace_period="6s")
