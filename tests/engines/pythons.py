@@ -38,11 +38,23 @@ def with_python(version: str) -> Release:
     python = directory / "prefix" / "bin" / "python"
 
     def install() -> None:
-        create = ["micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
-        _run(*create, "--prefix", directory / "prefix", f"python={version}", "pip")
+        _download_python(version, directory / "prefix")
         _pip_install(python, "--only-binary", ":all:", "--require-hashes", "--requirement", _AGENT_LOCK)
         _pip_install(python, "--constraint", _LOCK, "setuptools")
         _pip_install(python, "--no-deps", "--no-build-isolation", "--editable", REPOSITORY)
+
+    once(directory, install)
+    return Release(REPOSITORY, python)
+
+
+def on_a_laptop(version: str) -> Release:
+    """Like ``with_python``, but pip chooses the libraries, as for ``pipx install .``. None may need a compiler."""
+    directory = _directory(version) / "laptop"
+    python = directory / "prefix" / "bin" / "python"
+
+    def install() -> None:
+        _download_python(version, directory / "prefix")
+        _pip_install(python, "--only-binary", ":all:", "--editable", REPOSITORY)
 
     once(directory, install)
     return Release(REPOSITORY, python)
@@ -111,6 +123,11 @@ def run_quick_tests(release: Release, *paths: str) -> None:
 def _directory(version: str) -> Path:
     inputs = b"".join(file.read_bytes() for file in (_LOCK, _AGENT_LOCK, _PROJECT))
     return INSTALLED / f"{version}-{hashlib.sha256(inputs).hexdigest()[:8]}"
+
+
+def _download_python(version: str, prefix: Path) -> None:
+    create = ["micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
+    _run(*create, "--prefix", prefix, f"python={version}", "pip")
 
 
 def _pip_install(python: Path, *arguments: str | Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.command_table import MODULES
-from tests.engines.pythons import SUPPORTED, run_module, run_quick_tests, with_python, with_test_tools
+from tests.engines.pythons import SUPPORTED, on_a_laptop, run_module, run_quick_tests, with_python, with_test_tools
 from tests.engines.requirement import require_programs
 
 pytestmark = pytest.mark.soak
@@ -39,7 +39,7 @@ def test_all_locked_libraries_have_wheels_for_arm64_with(version: str, tmp_path:
 
 
 def test_the_command_line_works_with_a_python_that_is_too_new_for_an_agent() -> None:
-    laptop = with_python("3.15")
+    laptop = on_a_laptop("3.15")
     assert "x-gary" in run_module(laptop, "gary", "https", "--print")
     for command in MODULES.keys() - {"agent", "demo", "simulate"}:
         assert "Usage" in run_module(laptop, "gary", command, "--help")
