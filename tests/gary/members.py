@@ -112,6 +112,7 @@ class Member:
         self.retained_data = RetainedData({})
         self.moves = SimpleNamespace(holds_volumes=lambda id: False)
         self.replicator = SimpleNamespace(
+            has_unlisted_copy=lambda deployment: False,
             look_soon=lambda id: None,
             is_reclaiming=lambda deployment, slot: False,
             health=lambda id: (),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.io.effects import Notify
@@ -142,3 +144,31 @@ def test_an_idle_group_may_not_write_to_disk_with_each_renewal() -> None:
     for number in range(6):
         world.cluster.clock.after(3.0 * number, home.storage.write, [PutRecord(Table.DEPLOYMENT, "x", b"")])
     assert ["wrote to disk" in message for message in growth(world.cluster, 20.0)] == [True]
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_after_a_removal_and_the_loss_of_the_home_any_holder_can_be_promoted_with_the_newest_copy(seed) -> None:
+    world = Replicated(7, seed)
+    cluster, first = world.cluster, world.deploy(database(Partition.HEAL))
+    cluster.run(15.0)
+    (group,) = cluster.answer(first, "status", {"app": "shop"})["replication"]
+    first_holders = [cluster.host_of(copy["node"]) for copy in group["copies"]]
+    cluster.kill(first)
+    second = world.until_served(but=first)
+    cluster.run(80.0)
+    cluster.answer(second, "remove", {"app": "shop"})
+    cluster.run(10.0)
+    for host in first_holders:
+        cluster.kill(host)
+    cluster.start(first)
+    cluster.run(30.0)
+    assert cluster.deploy(first, replace(database(Partition.HEAL), resilience=1)).error is None
+    cluster.run(120.0)
+    assert world.serving() == []
+    (member, *_) = (host for host in cluster.live() if host.agent.deployments)
+    (group,) = cluster.answer(member, "status", {"app": "shop"})["replication"]
+    assert group["waiting"]["needs_operator"], group["waiting"]
+
+    cluster.answer(member, "promote", {"app": "shop", "slot": "web", "force": True, "to": first.name})
+    assert world.until_served(20.0) is first
+    assert [run.host for run in live_data(first)] == [first.name, second.name, first.name]

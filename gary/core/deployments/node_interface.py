@@ -208,6 +208,9 @@ class Replicator(Protocol):
     def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
         """Whether this node keeps the slot's data, although the document still places it on another node."""
 
+    def has_unlisted_copy(self, deployment: DeploymentId) -> bool:
+        """Whether this node has a copy from before a removal, and no home has resumed its group yet."""
+
     def follow_job(self, container: Container) -> UncopiedResult | None:
         """Return why a job's success does not count yet, if that is so. Call this from the start of its container."""
 

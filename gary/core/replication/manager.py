@@ -248,6 +248,10 @@ class ReplicationManager:
     def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
         return any(slot in group.local.slots and group.is_reclaiming for group in self.groups(deployment).values())
 
+    def has_unlisted_copy(self, deployment: DeploymentId) -> bool:
+        groups = (group.local for group in self.groups(deployment).values())
+        return any(g.spec is not None and g.id not in g.state.group_entries and g.store.newest for g in groups)
+
     def follow_job(self, container: Container) -> UncopiedResult | None:
         results = [group.job_results.follow(container) for group in self.groups(container.labels.deployment).values()]
         return min(filter(None, results), key=lambda r: (r.is_stalled, r.is_slow, r.may_repeat), default=None)

@@ -14,6 +14,7 @@ from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.health.group_health import Damage, GroupHealth, awaiting_import
 from gary.core.deployments.scheduling.grades import Grade
@@ -231,6 +232,8 @@ class GroupJson:
             return "copy_damaged", f"{cause}, and every reachable copy is damaged"
         if not copies:
             return "no_copy", f"{cause}, and no reachable node has a copy"
+        if home is None and not is_replicating(self._state, survey.id):
+            return "held", f"{cause}, and has not been heard since the application was removed"
         if len(record.all_voters) > 1 and not record.has_majority(survey.reports.keys()):
             absent = listed(sorted(map(self.names, record.all_voters - survey.reports.keys())))
             return "no_majority", f"the voters have no majority without {absent}"

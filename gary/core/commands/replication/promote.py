@@ -11,7 +11,7 @@ from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
-from gary.core.commands.peers import forward
+from gary.core.commands.peers import REPLY_WAIT_S, forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import PROMOTION, operation_id, own_report
@@ -28,6 +28,7 @@ from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.placement import refusal, requirement
+from gary.core.failover.records import Kind
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -100,6 +101,10 @@ def _refusal(here: CommandedNode, deployment: Deployment, survey: Survey, node: 
 async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     group = local_group(here, command, deployment)
     term, plan = command["term"], command["plan"]
+    if tuple(term) != group.local.record.term:  # After a removal, this node cannot learn it from the document.
+        group.local.send(deployment.state.holders, Kind.QUERY)
+        await here.tasks.sleep(REPLY_WAIT_S)
+        group = local_group(here, command, deployment)
     if own_report(group).is_serving or tuple(term) != group.local.record.term:
         raise CommandError(ErrorCode.CONFLICT, "the home of the data has just changed", STATUS_HINT)
     promotion = group.promote(is_forced=command.has_flag("force"))
