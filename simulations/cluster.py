@@ -191,6 +191,7 @@ class Cluster:
                 lambda node: self.driver.farewell(host, life, node),
                 recovers=host.release not in RELEASES_WITHOUT_RECOVERY,
             ),
+            host.agent.standing.ledger.expulsions,
         )
         self.driver.input(host, life, lambda a, now: a.start(now))
         self.driver.engine_changed(host)

@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 import random
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -215,7 +215,10 @@ class Network:
             self._sides or self._blocked_directions or any(i.worsen is None for i in self._impairments.values())
         )
 
-    def attach(self, address: str, endpoint: Endpoint) -> None:
+    def attach(self, address: str, endpoint: Endpoint, expelled: Iterable[str] = ()) -> None:
+        """Start an agent's transport. It rejects only the ``expelled`` nodes, whatever its predecessor knew."""
+        self._expelled = {each for each in self._expelled if each[0] != address}
+        self._expelled.update((address, node) for node in expelled)
         self._endpoints[address] = endpoint
         self._silent.discard(address)
         self.changed()

@@ -27,7 +27,7 @@ class JustifiedStops(Checker):
     promise while all other promises were failing, unless it was not healthy itself and another node is trying in its
     place. Finally, it is a violation if the host still promises that the slot is healthy there.
 
-    A slot is not wanted on a host if an operator has moved it elsewhere, or if it was about to start without the data
+    A slot is not wanted on a host if an operator has moved it elsewhere, or if it was not healthy and lacked the data
     that another service writes elsewhere, or if another host has taken over its replicated data.
     """
 
@@ -132,7 +132,9 @@ def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: 
     if not is_withdrawal or not is_expected(state.spec, promise.slot):
         return False
     others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
-    is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
+    is_misplaced = was in (PromiseState.STARTING, PromiseState.FAILING) and _belongs_elsewhere(
+        state, host, promise.slot
+    )
     is_kept = any(other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others)
     homes = {entry.record.home for entry in active_groups(state) if promise.slot in entry.slots}
     return not is_kept and not is_misplaced and not homes - {host.node}

@@ -167,8 +167,8 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
             yield f"{entry.slots[0]} has {len(record.holders)} holders, although more hosts could keep a copy"
         if record.holders - there and len(record.holders & able) >= copies:
             yield f"a lost holder of {entry.slots[0]} is still listed"
-        if record.all_voters - there and there - record.all_voters:
-            yield f"a lost voter of {entry.slots[0]} has not been replaced"
+        if record.all_voters - there and (there - record.all_voters or len(record.all_voters & there) >= 3):
+            yield f"a lost voter of {entry.slots[0]} has not been replaced or dropped"
 
 
 def _copies(state: State, slot: str) -> float:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import importlib
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 
 import pytest
@@ -13,9 +13,10 @@ from hypothesis import strategies as st
 
 import simulations
 from gary.core.deployments.data.home_nodes import slots_on_same_host
-from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
+from simulations.checkers.absence import _is_unjustified_withdrawal
 from simulations.checkers.expected import colocated_slots, expected_slots, replica_slots
 from simulations.run import Run
 from simulations.scenarios.library import Source
@@ -128,3 +129,11 @@ def test_the_checkers_and_the_product_agree_on_which_slots_share_a_host(spec):
     state = State(specs={Generation("a" * 32, 1, "b" * 32): spec})
     for slot in replica_slots(spec):
         assert sorted(colocated_slots(spec, slot)) == sorted(slots_on_same_host(state, slot))
+
+
+def test_a_failing_replica_may_be_withdrawn_only_if_its_data_is_elsewhere() -> None:
+    cluster = settled(cluster_of(1, seed=1), app(1))
+    (host,) = cluster.hosts
+    (state,) = (deployment.state for deployment in host.agent.deployments.values())
+    withdrawn = replace(state.promise(host.node, "web/1"), state=PromiseState.WITHDRAWN)
+    assert _is_unjustified_withdrawal(state, host, withdrawn, PromiseState.FAILING)

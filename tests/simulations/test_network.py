@@ -251,3 +251,14 @@ class ScriptedRandom(random.Random):
     def random(self) -> float:
         number, *self.numbers = self.numbers or (0.5,)
         return number
+
+
+def test_a_new_process_does_not_reject_the_nodes_that_its_predecessor_has_expelled() -> None:
+    wire = Wire()
+    wire.network.expel("h1", "node h0")
+    wire.send(b"rejected")
+    wire.clock.run_until(1.0)
+    wire.attach("h1")
+    wire.send(b"accepted")
+    wire.clock.run_until(2.0)
+    assert [frame for _, _, frame in wire.arrived] == [b"accepted"]
