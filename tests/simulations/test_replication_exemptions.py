@@ -316,4 +316,4 @@ def test_only_a_scaled_down_group_may_keep_a_lost_home_as_its_voter(replicas: in
     cluster.kill(home)
     cluster.run(10.0)
     found = list(RestoredCopies(ReplicatedWrites(cluster)).judge(cluster))
-    assert found == ["a lost voter of web/1 has not been replaced"] * replicas
+    assert found == ["a lost voter of web/1 has not been replaced or dropped"] * replicas
