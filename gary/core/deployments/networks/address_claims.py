@@ -101,7 +101,7 @@ def claims(
     claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
     host, so its networks must stay here despite a conflict.
     """
-    if state.format < NETWORKS_SINCE or not state.networks:
+    if state.format < NETWORKS_SINCE or not state.networks or state.effective is None:
         return Claims()
     is_first = next((caller for caller in failover_order(state, view, "") if caller not in lacking), "") == view.node
     keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))
