@@ -177,8 +177,9 @@ soak-upgrades: ## Upgrades from every release, and downgrades
 soak-package: ## The tests of `make booted` on Debian 13, replacing hosts under HTTPS, Debian sid and arm64
 	$(PYTEST) -m "booted and soak" $(BOOTED)
 
+# Each guest needs two cores, or its agents time out.
 soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw
-	$(SOAK_PYTEST) -m soak $(SOAK_KERNELS)
+	$(SOAK_PYTEST) -m soak $(SOAK_KERNELS) --numprocesses 1
 
 soak-classic: ## CI's tests of the runtime and of images, with Docker's classic image store
 	@$(MAKE) engines DOCKER=classic \
