@@ -7,9 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from gary.core.agent import Agent
 from gary.core.replication.snapshot_schedule import INTERVAL_S_MIN
 from gary.identity import service_of
-from gary.spec import Partition, Service
+from gary.spec import Service
 from gary.spec.replication import Replicate
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
@@ -56,13 +57,15 @@ class IdleActivity(Checker):
     def __init__(self) -> None:
         super().__init__()
         self._before: tuple[float, dict[tuple[str, str], int], dict[str, int], int] | None = None
+        self._snapshots = self._minimums = 0
 
     def begin(self, cluster: Cluster) -> None:
         """Record document sizes, write counts and traffic at the start of the idle period."""
         self._before = cluster.clock.now, _sizes(cluster), _writes(cluster), cluster.network.sent["bytes"]
+        self._snapshots, self._minimums = _sequences(cluster)
 
     def end(self, cluster: Cluster) -> None:
-        """Report documents that grew, and excessive writes or traffic, during the idle period."""
+        """Report documents that grew, and excessive snapshots, writes or traffic, during the idle period."""
         assert self._before is not None, "begin() must be called before end()"
         since, sizes, writes, sent = self._before
         idle_s, groups = cluster.clock.now - since, _replicated_groups(cluster)
@@ -75,9 +78,11 @@ class IdleActivity(Checker):
                     f"document {id[:6]} on {name} grew from {before} to {size} changes while the cluster was idle",
                 )
         held = Counter(name for name, _ in sizes)
-        # The voters of a group store a new minimum after each snapshot.
-        voting = (service.replicate for service in groups if service.partition is Partition.FAILOVER)
-        minimums = sum(math.ceil(idle_s / _interval_s(settings)) for settings in voting if settings is not None)
+        snapshots, minimums = _sequences(cluster)
+        snapshots, minimums = snapshots - self._snapshots, minimums - self._minimums
+        if snapshots > sum(1 + math.ceil(idle_s / _interval_s(each.replicate)) for each in groups if each.replicate):
+            self.found(cluster, f"the homes took {snapshots} snapshots while the cluster was idle")
+        # Voters store a new minimum whenever a snapshot gets too old, which includes the extra ones of a recovery.
         for name, count in _writes(cluster).items():
             runs = sum(for_runs[id] for holder, id in sizes if holder == name)
             if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs:
@@ -94,6 +99,14 @@ class IdleActivity(Checker):
 
 def _interval_s(settings: Replicate) -> float:
     return INTERVAL_S_MIN if settings.follows_changes else settings.every_s
+
+
+def _sequences(cluster: Cluster) -> tuple[int, int]:
+    """Return the sequence numbers of the groups' newest snapshots and of their minimums, each added up."""
+    agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
+    homes = [g.local for agent in agents for g in agent.here.replicator.all_groups() if g.local.voter.is_home]
+    newest = [home.store.newest.sequence for home in homes if home.store.newest is not None]
+    return sum(newest), sum(home.record.minimum for home in homes)
 
 
 def _changes_for_runs(cluster: Cluster, idle_s: float) -> dict[str, int]:

@@ -598,6 +598,14 @@ MUTATIONS = (
         scenario="idle-group",
     ),
     Mutation(
+        check="steadiness",
+        bug="a home takes its snapshots more often than the service asks for",
+        file="gary/core/replication/snapshot_schedule.py",
+        old="if settings.follows_changes else latest_at)",
+        new="if settings.follows_changes else self._began_at + 4)",
+        scenario="idle-group",
+    ),
+    Mutation(
         check="requests",
         bug="a replica on a faulty host gets traffic",
         file="gary/core/deployments/networks/traffic_targets.py",
