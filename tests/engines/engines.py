@@ -305,12 +305,14 @@ class Engine:
         return volumes
 
     def remove_everything(self) -> None:
-        """Remove all containers and volumes, Gary's networks, and the images from Gary or a test registry."""
+        """Remove all containers and volumes, Gary's networks and staging areas, and Gary's or a registry's images."""
         for container in self.containers(running=False):
             with contextlib.suppress(EngineError):  # another removal may be in progress
                 self.ask("DELETE", f"/containers/{container.id}?force=1&v=1")
         for volume in self.volumes():
             self.ask("DELETE", f"/volumes/{volume}?force=1")
+        for staging in self.data.glob(".gary-copy-*"):
+            shutil.rmtree(staging)
         self.ask("POST", "/networks/prune?" + urlencode({"filters": json.dumps({"label": ["gary.network"]})}))
         for name in self.image_names():
             if name.startswith(("gary.local/", f"{NETWORK}.")):

@@ -47,6 +47,12 @@ def move_held_at(step: str, hosts: Cluster, shop: Databases, source: Host, targe
             row["name"] == target.name and "docker" in row["runtimes"] for row in source.agent.gary("nodes")["nodes"]
         )
 
+    def has_arrived() -> bool:
+        try:
+            return arrived.read_text() == mark
+        except FileNotFoundError:  # The switch sets the earlier copy aside first.
+            return False
+
     hosts.eventually(is_target_ready, TIMEOUT_S, "an agent that has just started has advertised its engine")
     with contextlib.ExitStack() as stack, contextlib.ExitStack() as first_pass:
         is_copying = first_pass.enter_context(gate(ledger / "z-gate"))
@@ -63,7 +69,7 @@ def move_held_at(step: str, hosts: Cluster, shop: Databases, source: Host, targe
         elif step == "switched":
             first_pass.close()
             deadline = time.monotonic() + TIMEOUT_S
-            while not (arrived.exists() and arrived.read_text() == mark):
+            while not has_arrived():
                 assert time.monotonic() < deadline, hosts.report()
                 time.sleep(0.002)  # polling interval; the target starts the services right after the switch
         yield process
