@@ -63,7 +63,8 @@ class JustifiedStops(Checker):
             return  # The container belongs to a removed application of the same name.
         if any(move_target(state, slot) not in ("", host.node) for state in known):
             return
-        if all(p.state is PromiseState.WITHDRAWN for state in on_disks for p in state.by_slot.get(slot, ())):
+        is_unpromised = all(p.state is PromiseState.WITHDRAWN for s in on_disks for p in s.by_slot.get(slot, ()))
+        if is_unpromised and not (own is not None and _belongs_elsewhere(own.state, host, slot)):
             self.found(cluster, f"{host.name} stopped {slot} although no node has promised to run it")
         elif (host.name, id, slot) in self._unjustified or self._is_withdrawing_unjustified(host, id, slot):
             self.found(cluster, f"{host.name} stopped {slot} without knowing of another node that runs it")
@@ -141,8 +142,14 @@ def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: 
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:
-    """Whether the slots that share data with ``slot`` run only on other hosts, or were moved there."""
+    """Whether the slots that share data with ``slot`` run only on other hosts, or were moved there.
+
+    Each replica index has its own volumes, so the move of a slot with the same index is enough.
+    """
     others = [] if state.spec is None else colocated_slots(state.spec, slot)
+    index = "/" + slot.partition("/")[2]
+    if {move_target(state, other) for other in others if other.endswith(index)} - {"", host.node}:
+        return True
     runners = {promise.node for other in others for promise in active_promises(state, other)}
     runners = runners or {move_target(state, other) for other in others} - {""}
     return bool(runners) and host.node not in runners

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 import simulations
 from gary.core.deployments.data.home_nodes import slots_on_same_host
+from gary.core.deployments.data.volume_locations import Move
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
@@ -137,3 +138,20 @@ def test_a_failing_replica_may_be_withdrawn_only_if_its_data_is_elsewhere() -> N
     (state,) = (deployment.state for deployment in host.agent.deployments.values())
     withdrawn = replace(state.promise(host.node, "web/1"), state=PromiseState.WITHDRAWN)
     assert _is_unjustified_withdrawal(state, host, withdrawn, PromiseState.FAILING)
+
+
+def test_only_a_reader_that_does_not_serve_may_follow_its_released_data_at_once() -> None:
+    data = Mount(MountType.VOLUME, "data", "/data")
+    web = Service("web", image="img", replicas=2, mounts=(data,))
+    reader = Service("reader", image="img", mounts=(replace(data, read_only=True),))
+    cluster = settled(cluster_of(1, seed=1), Spec("shop", (web, reader), 1))
+    (host,) = cluster.hosts
+    (state,) = (deployment.state for deployment in host.agent.deployments.values())
+    withdrawn = replace(state.promise(host.node, "reader/1"), state=PromiseState.WITHDRAWN)
+
+    def is_reported(moved: str, was: PromiseState) -> bool:
+        return _is_unjustified_withdrawal(replace(state, moves=(Move(moved, 1, "f" * 32),)), host, withdrawn, was)
+
+    assert not is_reported("web/1", PromiseState.STARTING)
+    assert is_reported("web/1", PromiseState.HEALTHY)
+    assert is_reported("web/2", PromiseState.STARTING)
