@@ -279,19 +279,24 @@ class Driver:
 
     def _set_timer(self, host: Host, life: int, effect: SetTimer) -> None:
         host.timers.add(effect.timer.token)
-        if effect.delay_s > LONG_TIMER_S:
-            host.long_timers.append((self._clock.now + effect.delay_s / host.clock_rate, effect.timer))
+        self._note_if_long(host, effect.delay_s, self._timed_out, effect.timer)
         self._clock.after(effect.delay_s / host.clock_rate, self._timed_out, host, life, effect.timer)
+
+    def _note_if_long(self, host: Host, delay_s: float, fire: Callable[..., None], timer: Timer | Alarm) -> None:
+        if delay_s > LONG_TIMER_S:
+            host.long_timers.append(
+                (self._clock.now + delay_s / host.clock_rate, partial(fire, host, host.life, timer))
+            )
 
     def skip_time(self, host: Host, for_s: float) -> None:
         """Advance the clocks of ``host`` by ``for_s`` at once, and fire the long timers that were due meanwhile."""
         host.clock_ahead_s += for_s
         far, host.long_timers = host.long_timers, []
-        for due_s, timer in far:
+        for due_s, fire in far:
             if due_s <= self._clock.now + for_s:
-                self._clock.after(0.0, self._timed_out, host, host.life, timer)
+                self._clock.after(0.0, fire)
             else:
-                host.long_timers.append((due_s - for_s, timer))
+                host.long_timers.append((due_s - for_s, fire))
 
     def _cancel_timer(self, host: Host, life: int, effect: CancelTimer) -> None:
         host.timers.discard(effect.timer.token)
@@ -308,6 +313,7 @@ class Driver:
             self._deliver(host, life, _timer, timer)
 
     def _set_alarm(self, host: Host, life: int, effect: SetAlarm) -> None:
+        self._note_if_long(host, effect.delay_s, self._fire_alarm, effect.alarm)
         self._clock.after(effect.delay_s / host.clock_rate, self._fire_alarm, host, life, effect.alarm)
 
     def _fire_alarm(self, host: Host, life: int, alarm: Alarm) -> None:

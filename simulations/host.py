@@ -18,7 +18,7 @@ from gary.runtime.memory import MemoryEngine
 from gary.spec.platforms import platform
 from gary.storage.base import Write
 from gary.storage.memory import MemoryStorage
-from gossip import VERSIONS, Timer, VersionRange
+from gossip import VERSIONS, VersionRange
 from gossip.transport import Credentials
 from simulations.content.fences import Fence
 from simulations.content.files import Files
@@ -78,7 +78,7 @@ class Host:
     - ``wall_skew_s``: the error of the wall clock. ``drift`` makes the clock run fast or slow.
     - ``is_paused``: the agent is paused.
     - ``late_s``: the maximum delay of each input. ``late_at``: when all inputs so far will have been handled.
-    - ``timers``: the tokens of the active gossip timers. ``long_timers``: the due times of the very long ones.
+    - ``timers``: the tokens of the active gossip timers. ``long_timers``: the very long timers and alarms.
 
     Network:
 
@@ -122,7 +122,7 @@ class Host:
     findings: dict[HostFault, str] = field(default_factory=dict)
     engine_error_chance: float = 0.0
     overdue: list[Callable[[], None]] = field(default_factory=list)
-    long_timers: list[tuple[float, Timer]] = field(default_factory=list)
+    long_timers: list[tuple[float, Callable[[], None]]] = field(default_factory=list)
     waiting: list[Callable[[], None]] = field(default_factory=list)
     look_at: float | None = None
     engine_down_since: float | None = None

@@ -67,3 +67,12 @@ def test_status_and_a_metric_show_the_daily_writes_and_doctor_names_a_slow_disk(
     findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
     (slow,) = (each for each in findings if each["what"] == f"the disk of {it.home.name} is too slow for shop/web/1")
     assert "takes 40 ms" in slow["why"]
+
+
+def test_the_wait_for_the_next_scrub_does_not_pile_up_timers() -> None:
+    world = Replicated(3)
+    world.deploy(database(Partition.FAILOVER, OFTEN))
+    world.cluster.run(300.0)
+    for host in world.cluster.hosts:
+        (group,) = host.agent.here.replicator.all_groups()
+        assert sum(map(len, group.local.batches._timers.values())) < 10

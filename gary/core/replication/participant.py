@@ -126,6 +126,7 @@ class Participant:
         self._unwritten = 0
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
         self._wake_at = math.inf
+        self._timers: set[float] = set()
         self._is_watching_grants = False
         self._renewal_number = 0
         self._asked_down: dict[tuple[NodeId, Kind], tuple[int, float]] = {}
@@ -253,16 +254,25 @@ class Participant:
 
     def wake(self, at: float) -> None:
         """Advance the group again at ``at``, or at the end of this input if that time has come."""
-
-        def due() -> None:
-            if self._wake_at == at:
-                self._wake_at = math.inf
-                self._look_soon()
-
         if at <= self.now:
             self._look_soon()
         elif at < self._wake_at:
             self._wake_at = at
+            self._set_timer(at)
+
+    def _set_timer(self, at: float) -> None:
+        """Timers cannot be cancelled, so one that is due by ``at`` is reused. Otherwise long ones would pile up."""
+
+        def due() -> None:
+            self._timers.remove(at)
+            if self._wake_at > at:
+                self._set_timer(self._wake_at)
+            else:
+                self._wake_at = math.inf
+                self._look_soon()
+
+        if at < min(self._timers, default=math.inf):
+            self._timers.add(at)
             self.batches.call_at(at, due)
 
     def is_due(self, at: float) -> bool:
