@@ -172,7 +172,9 @@ def test_the_checker_of_idle_clusters_finds_snapshots_that_exceed_the_budget(mon
     world.cluster.run(DEFAULT.max_data_loss_s)
     assert growth(world.cluster, 30.0) == []
     monkeypatch.setattr(Budget, "spend", lambda *_: 0.0)
-    assert ["bytes per second" in problem for problem in growth(world.cluster, 30.0)] == [True]
+    snapshots, traffic = growth(world.cluster, 30.0)
+    assert "snapshots" in snapshots
+    assert "bytes per second" in traffic
 
 
 @pytest.mark.long
