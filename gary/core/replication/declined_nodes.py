@@ -1,7 +1,8 @@
 """The nodes that could not keep a copy of a group, and when its home asks them again.
 
 Each attempt changes the document, so attempts back off. Meanwhile the home polls each node for the programs that it
-lacks, which writes nothing, and ends the backoff when the cause of the failure is gone.
+lacks, which writes nothing, and ends the backoff when the cause of the failure is gone. The pause also ends when the
+node has recovered from its host faults.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ class _Failure:
     until: float = 0.0
     polled_at: float = -math.inf
     may_be_repaired: bool = True
+    had_fault: bool = False
 
 
 class DeclinedNodes:
@@ -64,6 +66,12 @@ class DeclinedNodes:
         if not nodes or not group.is_due(self._poll_at):
             return
         self._poll_at = group.now + POLL_S
+        for node in nodes:
+            failure, has_fault = self._failures[node], node in here.cluster.faults
+            if failure.had_fault and not has_fault:
+                failure.until = group.now
+                group.wake(group.now)
+            failure.had_fault = has_fault
         for node in sorted(nodes, key=lambda node: self._failures[node].polled_at)[:POLLED_MAX]:
             self._failures[node].polled_at = group.now
             answered = partial(self._answered, self._failures[node])
