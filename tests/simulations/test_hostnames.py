@@ -15,7 +15,6 @@ from gary.spec.hostnames import LABEL, with_hostnames
 from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
-from simulations.releases.archive import releases
 from tests.simulations.replicated import VOLUME, Replicated
 from tests.simulations.support import cluster_of, deployed, first_of, is_whole, settled
 from tests.simulations.test_backups import GIVEN, Site
@@ -159,7 +158,7 @@ def test_another_application_in_a_shared_network_resolves_a_kept_hostname() -> N
 
 @pytest.mark.parametrize("is_home_upgraded", first_of(False, True))
 def test_a_slot_of_an_older_version_keeps_its_hostname_without_a_restart(is_home_upgraded: bool) -> None:
-    world = Replicated(release=releases()[-1])
+    world = Replicated(release="0.15.0")
     cluster = settled(world.cluster, shop(REPLICATED))
     cluster.run(20.0)
     (home, name), started = only(cluster), cluster.started()
@@ -179,7 +178,7 @@ def test_a_slot_of_an_older_version_keeps_its_hostname_without_a_restart(is_home
 
 @pytest.mark.parametrize("operation", ["stop", "remove"])
 def test_data_that_an_older_version_has_left_gets_its_hostname_back(operation: str) -> None:
-    cluster = settled(Replicated(1, release=releases()[-1]).cluster, shop())
+    cluster = settled(Replicated(1, release="0.15.0").cluster, shop())
     host, name = only(cluster)
     ask(cluster, operation)
     cluster.run(30.0)

@@ -7,13 +7,12 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-FOLDERS = {1: "0.1.0", 2: "0.2.0", 3: "format-3", 4: "format-4", 5: "format-5", 6: "0.14.0", 7: "0.15.0", 8: "format-8"}
+FOLDERS = {1: "0.1.0", 2: "0.2.0", 3: "format-3", 4: "format-4", 5: "format-5", 6: "0.14.0", 7: "0.15.0", 8: "0.16.0"}
 """The folder that has a state directory and a document of each format."""
 UNRELEASED = {
     "format-3": "375f21f6ddf9a440c68a7ec683f2edd18d61d56b",
     "format-4": "42410abace3147db06b2b6ebf8752006ccde488c",
     "format-5": "fb38926dc85b67ed45871145fa33839ad0f0b441",
-    "format-8": "acb068979ca8742ef46aeab650297f8847a5171b",
 }
 """The commit that wrote each folder whose format was never the newest of a release."""
 
