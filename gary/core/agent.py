@@ -41,7 +41,7 @@ from gary.core.host_shutdown import HostShutdown
 from gary.core.io.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.node import Node
 from gary.core.node_profile import Profile
-from gary.core.replication.history import kept_snapshots
+from gary.core.replication.store.history import kept_snapshots
 from gary.core.stored.stored_records import read_notices
 from gary.core.trust.state import TrustState
 from gary.host_faults import HostFault

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.agent import Agent
-from gary.core.replication.snapshot_schedule import INTERVAL_S_MIN
+from gary.core.replication.home.snapshot_schedule import INTERVAL_S_MIN
 from gary.identity import service_of
 from gary.spec import Service
 from gary.spec.replication import Replicate

@@ -24,7 +24,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from gary.config import AgentConfig
-from gary.core.replication.snapshot_schedule import INTERVAL_S_MIN
+from gary.core.replication.home.snapshot_schedule import INTERVAL_S_MIN
 from gary.data import btrfs
 from gary.data.snapshots import Store
 from gary.data.store_directory import DATA, StoreDirectory, copy_for_sending

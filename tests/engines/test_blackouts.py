@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.failover.protocol import LEASE_S
-from gary.core.replication.resignation import NOTICE_S
+from gary.core.replication.home.resignation import NOTICE_S
 from tests.engines.bank import FAILOVER, SQLITE, TIMEOUT_S, bank
 from tests.engines.dockers import DEFAULT
 from tests.engines.host_faults import gap

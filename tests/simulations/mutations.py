@@ -544,7 +544,7 @@ MUTATIONS = (
     Mutation(
         check="current data",
         bug="the new home starts from its oldest snapshot",
-        file="gary/core/replication/candidacy.py",
+        file="gary/core/replication/holder/candidacy.py",
         old="base = group.store.find(group.store.newest)\n",
         new="base = group.store.snapshots[0]\n",
         scenario="home-isolated",
@@ -552,7 +552,7 @@ MUTATIONS = (
     Mutation(
         check="current data",
         bug="with heal, the new home starts from its oldest snapshot",
-        file="gary/core/replication/candidacy.py",
+        file="gary/core/replication/holder/candidacy.py",
         old="base = group.store.find(group.store.newest)\n",
         new="base = group.store.snapshots[0]\n",
         scenario="home-isolated-with-heal",
@@ -560,7 +560,7 @@ MUTATIONS = (
     Mutation(
         check="current data",
         bug="hold heals",
-        file="gary/core/replication/candidacy.py",
+        file="gary/core/replication/holder/candidacy.py",
         old="is Partition.HEAL",
         new="is not Partition.FAILOVER",
         scenario="held-home-lost",
@@ -600,7 +600,7 @@ MUTATIONS = (
     Mutation(
         check="steadiness",
         bug="a home takes its snapshots more often than the service asks for",
-        file="gary/core/replication/snapshot_schedule.py",
+        file="gary/core/replication/home/snapshot_schedule.py",
         old="if settings.follows_changes else latest_at)",
         new="if settings.follows_changes else self._began_at + 4)",
         scenario="idle-group",
@@ -632,7 +632,7 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="a home that cannot serve keeps its services",
-        file="gary/core/replication/home.py",
+        file="gary/core/replication/home/home.py",
         old="self.resignation.advance()",
         new="pass",
         scenario="disks-fail",

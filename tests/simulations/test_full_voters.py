@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.replication.recruiting import LOST_S
+from gary.core.replication.home.recruiting import LOST_S
 from gary.spec.replication import Replicate
 from simulations.content import snapshot_stores
 from tests.simulations.test_broken_homes import World, group

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.failover.protocol import RENEW_S
-from gary.core.replication import snapshot_schedule
-from gary.core.replication.snapshot_schedule import BURST_S, BYTES_PER_S, INTERVAL_S_MIN, SHARE, Budget
+from gary.core.replication.home import snapshot_schedule
+from gary.core.replication.home.snapshot_schedule import BURST_S, BYTES_PER_S, INTERVAL_S_MIN, SHARE, Budget
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from gary.storage.base import PutRecord, Table

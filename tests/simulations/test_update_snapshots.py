@@ -14,8 +14,8 @@ import pytest
 from gary.cli.client import Client
 from gary.cli.deploy_wait import wait_until_converged
 from gary.cli.exit_codes import NotConverged
-from gary.core.replication import versions
-from gary.core.replication.versions import UPDATES_MAX
+from gary.core.replication.home import versions
+from gary.core.replication.home.versions import UPDATES_MAX
 from gary.data.snapshots import StoreContents
 from gary.spec import Condition, Dependency, FailureAction, Partition, RestartCondition, RestartPolicy, Spec, Update
 from simulations.content import snapshot_stores

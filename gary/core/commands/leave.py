@@ -17,7 +17,7 @@ from gary.core.deployments.documents.state import Promise
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.records import Stage
 from gary.core.messaging.rpc import Responder
-from gary.core.replication.successors import best_holder
+from gary.core.replication.home.successors import best_holder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
@@ -25,7 +25,7 @@ from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
-    from gary.core.replication.handover import Move
+    from gary.core.replication.home.handover import Move
 
 POLL_S = 0.25
 HOLDER_WAIT_S = 30.0

@@ -27,7 +27,7 @@ RESIGNS_SINCE = 7
 
 
 SlotVersions = tuple[tuple[Slot, str], ...]
-"""The version of each slot that has been healthy on some data. See ``gary.core.replication.versions``."""
+"""The version of each slot that has been healthy on some data. See ``gary.core.replication.home.versions``."""
 
 
 class Takeover(NamedTuple):

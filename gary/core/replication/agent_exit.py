@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
 from gary.core.replication.group import Group
-from gary.core.replication.successors import successor_at_shutdown
+from gary.core.replication.home.successors import successor_at_shutdown
 
 POLL_S = 0.1
 FLUSH_S_MAX = 10.0

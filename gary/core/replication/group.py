@@ -39,19 +39,19 @@ from gary.core.io.snapshot_requests import (
     ReserveSpace,
     TakeSnapshot,
 )
-from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
-from gary.core.replication.history import kept_snapshots, replaced, surplus
-from gary.core.replication.home import Home
-from gary.core.replication.job_results import JobResults
-from gary.core.replication.late_copies import LateCopies
+from gary.core.replication.holder.candidacy import Candidacy
+from gary.core.replication.home.home import Home
+from gary.core.replication.home.job_results import JobResults
+from gary.core.replication.home.late_copies import LateCopies
+from gary.core.replication.home.versions import needed_for_rollbacks
 from gary.core.replication.lease import Lease
 from gary.core.replication.listening import GAP_S
 from gary.core.replication.operations import DATA_MISSING, Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.scrubs import Scrubs
+from gary.core.replication.store.history import kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
-from gary.core.replication.versions import needed_for_rollbacks
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate

@@ -8,8 +8,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.failover.protocol import Record, Voter
 from gary.core.failover.records import SavedGroup
-from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.store.local_store import LocalStore
 from gary.identity import Slot
 
 

@@ -53,9 +53,9 @@ from gary.core.moves.node_interface import owner_of
 from gary.core.replication.batches import Batches
 from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.core.replication.listening import Listening
-from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.start_failures import StartFailures
+from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
 from gary.core.stored import stored_records
 from gary.data.base import DataMount

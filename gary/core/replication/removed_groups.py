@@ -23,9 +23,9 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
     anonymous_volumes_of,
 )
-from gary.core.replication.local_store import readable_snapshots
 from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.store.local_store import readable_snapshots
 from gary.core.tasks import Future, TaskFailed
 from gary.data.snapshots import StoreContents
 from gary.identity import Slot

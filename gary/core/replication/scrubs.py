@@ -14,8 +14,8 @@ from collections.abc import Callable
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.io.snapshot_requests import ScrubSnapshot
+from gary.core.replication.home.restores import SnapshotRestore
 from gary.core.replication.participant import Participant
-from gary.core.replication.restores import SnapshotRestore
 from gary.data.snapshots import ScrubCursor, ScrubStep, StoreContents
 
 EVERY_S = 86400.0

@@ -16,7 +16,7 @@ from gary.core.deployments.scheduling.data_affinity import declares_data
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile
-from gary.core.replication.choices import VOTERS_MIN
+from gary.core.replication.home.choices import VOTERS_MIN
 from gary.data.base import DataKind, DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of

@@ -24,7 +24,7 @@ from gary.identity import NodeId, Slot
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
-    from gary.core.replication.handover import Move
+    from gary.core.replication.home.handover import Move
 
 _UNUSED: Json = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
 """The fields of a move that only a copy of files fills in."""

@@ -12,8 +12,8 @@ from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
-from gary.core.replication.history import kept_snapshots
 from gary.core.replication.operations import DATA_MISSING, Operation, Phase
+from gary.core.replication.store.history import kept_snapshots
 from gary.data.snapshots import StoreContents
 from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
@@ -224,7 +224,7 @@ def _health(group: Group) -> tuple[bool, str]:
 
 
 def _snapshots(group: Group) -> list[ListedSnapshot]:
-    from gary.core.replication.versions import before_updates  # A plain status must not load replication.
+    from gary.core.replication.home.versions import before_updates  # A plain status must not load replication.
 
     local = group.local
     kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)

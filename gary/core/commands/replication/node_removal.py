@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import may_view
-from gary.core.replication.choices import VOTERS_MIN
+from gary.core.replication.home.choices import VOTERS_MIN
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command

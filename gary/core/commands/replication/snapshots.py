@@ -28,7 +28,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.failover.protocol import Position, descends
 from gary.core.failover.records import Snapshot, decode_position
 from gary.core.io.snapshot_requests import DeleteSnapshots
-from gary.core.replication.history import is_in_lineage, kept_snapshots
+from gary.core.replication.store.history import is_in_lineage, kept_snapshots
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.replication.choices import choose_holders, choose_voters
+from gary.core.replication.home.choices import choose_holders, choose_voters
 
 OTHERS = st.frozensets(st.sampled_from("BCDEFG"))
 ORDERED = st.lists(st.sampled_from("BCDEFG"), unique=True)

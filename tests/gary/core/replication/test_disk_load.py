@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.replication.disk_load import DiskLoad
+from gary.core.replication.store.disk_load import DiskLoad
 from gary.data.snapshots import DiskActivity
 
 

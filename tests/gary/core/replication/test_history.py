@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from gary.core.failover.protocol import Position, Record, Term
 from gary.core.failover.records import Snapshot
-from gary.core.replication.history import HISTORY_MAX, kept_snapshots, surplus
+from gary.core.replication.store.history import HISTORY_MAX, kept_snapshots, surplus
 
 Lineage = dict[Snapshot, frozenset[Position]]
 """Each snapshot, with its own position and those of all that it developed from."""

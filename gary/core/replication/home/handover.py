@@ -19,10 +19,10 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import RENEW_S, Position, hand_over, revise
 from gary.core.failover.records import Kind, Stage
 from gary.core.io.snapshot_requests import TakeSnapshot
-from gary.core.replication.flushes import Flush
+from gary.core.replication.home.flushes import Flush
+from gary.core.replication.home.successors import may_succeed, successor_at_shutdown
 from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.successors import may_succeed, successor_at_shutdown
 from gary.identity import NodeId
 
 CATCH_UP_S = 3.0

@@ -14,8 +14,8 @@ import math
 from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.failover.records import Stage, name_of
 from gary.core.io.snapshot_requests import WatchStore
-from gary.core.replication.local_store import Watch
 from gary.core.replication.participant import Participant
+from gary.core.replication.store.local_store import Watch
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
 

@@ -17,8 +17,8 @@ from gary.core.deployments.node_interface import UncopiedResult
 from gary.core.failover.protocol import Term
 from gary.core.failover.records import FLUSHES_SINCE, Kind, Report
 from gary.core.io.snapshot_requests import TakeSnapshot
-from gary.core.replication.flushes import Flush
-from gary.core.replication.home import Home
+from gary.core.replication.home.flushes import Flush
+from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, Slot
 from gary.reasons import NOT_COPIED, ReasonCode

@@ -10,8 +10,8 @@ from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io.io_requests import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore
-from gary.core.replication.disk_load import DiskLoad
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.store.disk_load import DiskLoad
 from gary.data.snapshots import LIVE, Store, StoreContents
 from gossip.backoff import Backoff
 

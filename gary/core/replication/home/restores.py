@@ -10,9 +10,9 @@ from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Stage
 from gary.core.io.snapshot_requests import ImportData, PullSnapshot, TakeSnapshot
-from gary.core.replication.history import is_in_lineage, sources_at
 from gary.core.replication.operations import HomeOperation, Phase
 from gary.core.replication.participant import Participant
+from gary.core.replication.store.history import is_in_lineage, sources_at
 from gary.core.replication.transfers import Transfers
 from gary.identity import NodeId
 

@@ -21,17 +21,17 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
 )
 from gary.core.replication.document_entry import publish
-from gary.core.replication.flushes import Flush
-from gary.core.replication.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
+from gary.core.replication.home.flushes import Flush
+from gary.core.replication.home.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
+from gary.core.replication.home.recruiting import Recruiting
+from gary.core.replication.home.resignation import NOTICE_S, Resignation
+from gary.core.replication.home.restores import STOPPED_FOR_IMPORT, Restore, RestoredImport, SnapshotRestore
+from gary.core.replication.home.snapshot_schedule import SnapshotSchedule
+from gary.core.replication.home.versions import Versions
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.recruiting import Recruiting
-from gary.core.replication.resignation import NOTICE_S, Resignation
-from gary.core.replication.restores import STOPPED_FOR_IMPORT, Restore, RestoredImport, SnapshotRestore
-from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
-from gary.core.replication.versions import Versions
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
 from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode

@@ -13,8 +13,8 @@ from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.failover.protocol import RENEW_S, Record, change_voters, revise
 from gary.core.failover.records import Kind
-from gary.core.replication.choices import VOTERS_MAX, VOTERS_MIN, choose_holders, choose_voters
-from gary.core.replication.declined_nodes import DeclinedNodes
+from gary.core.replication.home.choices import VOTERS_MAX, VOTERS_MIN, choose_holders, choose_voters
+from gary.core.replication.home.declined_nodes import DeclinedNodes
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition

@@ -19,17 +19,17 @@ from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import RESIGNS_SINCE, Intent, Kind, Stage
 from gary.core.io.snapshot_requests import StartFromSnapshot
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
-from gary.core.replication.handover import (
+from gary.core.replication.home.handover import (
     RESIGN_AFTER_FAILED_START,
     RESIGN_WHILE_DOWN,
     RESIGN_WHILE_SERVING,
     Handover,
     OnFailure,
 )
+from gary.core.replication.home.successors import ranked_holders
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.successors import ranked_holders
 from gary.identity import NodeId
 from gary.spec import Partition
 from gossip.backoff import Backoff

@@ -17,9 +17,9 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Stage
 from gary.core.io.snapshot_requests import TakeSnapshot
-from gary.core.replication.history import is_in_lineage
 from gary.core.replication.operations import SnapshotHold
 from gary.core.replication.participant import Participant
+from gary.core.replication.store.history import is_in_lineage
 from gary.identity import Slot, service_of
 from gary.runtime.base import ContainerState
 

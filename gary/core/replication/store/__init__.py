@@ -1,0 +1,1 @@
+"""The snapshots and the live data that this node has of a group."""
