@@ -576,9 +576,9 @@ MUTATIONS = (
     Mutation(
         check="replication",
         bug="a holder pulls only one snapshot",
-        file="gary/core/replication/group.py",
-        old="local.store.newest is None or local.store.newest < report.newest",
-        new="local.store.newest is None",
+        file="gary/core/replication/holder/holder.py",
+        old="group.store.newest is None or group.store.newest < report.newest",
+        new="group.store.newest is None",
         scenario="home-isolated",
     ),
     Mutation(

@@ -118,7 +118,7 @@ def test_a_lone_survivor_that_is_forced_keeps_serving() -> None:
     world.cluster.kill(home)
     world.cluster.kill(other)
     assert not world.cluster.run_until(lambda: bool(world.serving()), 30.0)
-    _group(survivor).promote(is_forced=True)
+    _group(survivor).candidacy.promote(is_forced=True)
 
     assert world.until_served(30.0) is survivor
     assert not world.cluster.run_until(lambda: world.serving() != [survivor], 40.0)

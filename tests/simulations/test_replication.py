@@ -76,7 +76,7 @@ def test_hold_waits_for_a_promotion():
     world.cluster.kill(old)
     assert not world.cluster.run_until(world.serving, 200.0)
     new = world.cluster.live()[0]
-    promotion = group_on(new).promote(is_forced=True)
+    promotion = group_on(new).candidacy.promote(is_forced=True)
     assert world.until_served(10.0) is new
     assert (promotion.is_over, promotion.error) == (True, "")
     assert writers(new) == [old.name, new.name]

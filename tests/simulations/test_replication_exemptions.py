@@ -186,7 +186,7 @@ def test_a_host_that_once_knew_heal_may_not_take_over_with_hold() -> None:
     cluster.kill(home)
     holder = cluster.live()[0]
     (group,) = holder.agent.here.replicator.all_groups()
-    group.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
+    group.candidacy.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
     assert world.until_served(but=home) is holder
     assert [text.endswith("without a command") for text in said(checker)] == [True]
 
@@ -226,7 +226,7 @@ def test_abandoning_data_on_a_host_that_never_served_allows_no_loss() -> None:
     cluster.kill(home)
     holder = next(host for host in world.holders() if host is not home)
     (group,) = holder.agent.here.replicator.all_groups()
-    group.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
+    group.candidacy.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
     assert world.until_served(but=home) is holder
     assert [text.endswith("without a command") for text in said(checker)] == [True]
 

@@ -9,6 +9,7 @@ import pytest
 from gary.core.commands.deploy import deploy_replication
 from gary.core.failover.protocol import Voter, force, learn
 from gary.core.failover.records import Kind, Report, encode_report
+from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.messaging.messages import GroupReport
 from gary.spec import Partition, to_json
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
@@ -202,6 +203,27 @@ def test_a_home_whose_state_is_older_than_the_group_still_exports_its_data():
     world.cluster.start(home)
     world.cluster.run(60.0)
     assert (world.serving(), len(home.data.contents["shop_data"])) == ([home], 3)
+
+
+def test_a_home_that_learns_of_its_term_while_it_keeps_unknown_data_can_still_move():
+    world, old = with_copies(partition=Partition.HOLD)
+    home = next(host for host in world.cluster.hosts if host is not old)
+    copy = home.storage.copy()
+    group_on(old).home.hand_over(home.node)
+    assert world.until_served(but=old) is home
+    record = group_on(home).local.record
+    world.cluster.cut(home)
+    world.cluster.kill(home)
+    home.storage.restore(copy)
+    world.cluster.start(home)
+    assert world.cluster.run_until(lambda: group_on(home).local.store.running is TakeSnapshot, 60.0, step_s=0.001)
+    group_on(home).received(old.node, Report(Kind.REPLY, 0, record.term, record))
+    world.cluster.heal()
+    assert world.until_served() is home
+
+    group_on(home).home.hand_over(old.node)
+    assert world.until_served(but=home) is old
+    assert home.name in writers(old)
 
 
 def test_a_holder_copies_again_after_it_has_lost_the_record_of_its_own_forced_term():

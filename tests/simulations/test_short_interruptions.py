@@ -63,7 +63,7 @@ def test_a_host_that_was_paused_for_ten_seconds_carries_on() -> None:
         world.cluster.heal()
         world.cluster.resume(world.home)
         assert stays(world, 15.0), phase_s
-    assert group(world.home).local.intent.name == "STAYS"
+    assert group(world.home).local.outbox.intent.name == "STAYS"
     world.assert_resumes()
 
 

@@ -101,7 +101,7 @@ def test_listening_does_not_delay_the_failover_after_a_power_loss(count, down):
         world.cluster.kill(host)
     world.cluster.run(12.0)
     world.cluster.kill(home)
-    due_s = max(group_on(host).local.grants_end_at for host in others[:2])
+    due_s = max(group_on(host).local.wait.leases_end_at for host in others[:2])
 
     assert world.cluster.run_until(lambda: any(group_on(host).local.voter.is_home for host in others[:2]), WAIT_S + 1)
     assert world.cluster.clock.now < due_s + 0.3
@@ -231,8 +231,8 @@ def test_a_witness_that_no_lease_needs_is_asked_less_often_but_never_ends_its_wa
     for _ in range(48):
         world.cluster.run(1.0)
         for host in others:
-            ends[host].add(group_on(host).local.grants_end_at)
-            assert group_on(host).local.grants_end_at > world.cluster.clock.now + RENEW_S
+            ends[host].add(group_on(host).local.wait.leases_end_at)
+            assert group_on(host).local.wait.leases_end_at > world.cluster.clock.now + RENEW_S
     assert [len(ends[host]) > 6 for host in others] == [True, True, False, False]
 
 

@@ -1,12 +1,13 @@
 """This node's part in one replicated group. ``Group.advance`` is level-triggered, like ``Deployment.evaluate``.
 
-The home's work is in ``home``, and taking over is in ``candidacy``. This module answers messages, keeps a holder's
-copies, and decides what the group's containers on this node may do.
+The home's work is in the package ``home``, and that of the other nodes in ``holder``. This module answers messages,
+chooses the role, thins the store, and decides what the group's containers on this node may do.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.deployments.data.group_homes import is_placed_by
@@ -14,17 +15,16 @@ from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.node_interface import MissingContent
+from gary.core.failover import stages
 from gary.core.failover.protocol import (
-    LEASE_S,
     RENEW_S,
     WAIT_S,
+    Election,
     Position,
     Record,
-    Term,
     grant,
     hear,
     learn,
-    shut_down,
     step_down,
     vote,
 )
@@ -32,7 +32,6 @@ from gary.core.failover.records import Intent, Kind, Report, Snapshot, Stage, de
 from gary.core.io.snapshot_requests import (
     CloseStore,
     DeleteSnapshots,
-    DiscardLiveData,
     OpenStore,
     PullSnapshot,
     RemoveStore,
@@ -41,18 +40,17 @@ from gary.core.io.snapshot_requests import (
 )
 from gary.core.replication.document_entry import publish
 from gary.core.replication.holder.candidacy import Candidacy
+from gary.core.replication.holder.holder import Holder
 from gary.core.replication.home.home import Home
 from gary.core.replication.home.job_results import JobResults
 from gary.core.replication.home.late_copies import LateCopies
 from gary.core.replication.home.versions import needed_for_rollbacks
 from gary.core.replication.lease import Lease
-from gary.core.replication.listening import GAP_S
-from gary.core.replication.operations import DATA_MISSING, Promotion
+from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.store.history import kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
-from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
 
@@ -65,31 +63,24 @@ RELIEF_S = 3.0
 
 
 class Group:
-    def __init__(self, local: Participant) -> None:
+    """``all_groups()``: this node's groups of all deployments, which share its disk and its uplink."""
+
+    def __init__(self, local: Participant, all_groups: Callable[[], Iterable[Group]]) -> None:
         self.local = local
         self.lease = Lease(self.local)
         self.transfers = Transfers(self.local)
-        self.home = Home(self.local, self.lease, self.transfers)
+        self.home = Home(self.local, self.lease, self.transfers, lambda: (group.home for group in all_groups()))
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
-        self.job_results = JobResults(self.local, self.home)
+        self.job_results = JobResults(self.local, self.home, self.candidacy.has_writes_of)
         self.late_copies = LateCopies(self.local)
+        self._holder = Holder(self.local, self.lease, self.transfers, self.candidacy)
+        self._all_groups = all_groups
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
-        self._reminded_at = self._asked_at = self._checked_at = self._advanced_at = -math.inf
-        self._started_at = local.now
+        self._checked_at = self._advanced_at = -math.inf
         self._going_down_at = self._relieved_by = -math.inf
-        self._reported = ""
         self._encoded: dict[NodeId, list[object]] = {}
         """Each peer's last report as it has arrived."""
-        self._end_restart()
-
-    def _end_restart(self) -> None:
-        """Drop the note of a shutdown if the agent has only restarted, within the time of one lease."""
-        local, saved = self.local, self.local.saved
-        if saved.restarting_at_s is not None:
-            is_brief = not local.has_booted and 0 <= local.here.clock.wall_s() - saved.restarting_at_s < LEASE_S
-            voter = replace(saved.voter, was_down=False) if is_brief else saved.voter
-            local.save(replace(saved, voter=voter, restarting_at_s=None))
 
     # Messages
 
@@ -102,74 +93,69 @@ class Group:
         return report, repeated is not None
 
     def received(self, sender: NodeId, report: Report, *, is_repeated: bool = False) -> None:
-        local, election = self.local, report.election
-        is_back = sender == local.record.home and local.report_of(sender, since=local.now - GAP_S) is None
-        if is_back and len(local.record.all_voters) > 1:
-            local.wait_until = max(local.wait_until, local.now + RENEW_S)  # Its request for a lease may follow.
-        local.reports[sender] = report, local.now
-        local.store.note_current(report.newest, report.current_s)
+        local, before = self.local, self.local.voter
+        local.note_report(sender, report)
         self._learn(report.record)
-        local.listening.heard(sender, local.now)
-        if report.is_going_down:
-            local.going_down[sender] = local.here.cluster.alive.get(sender) or 0
-        local.was_confirmed |= report.record.home == local.here.node
-        if not local.is_exiting and (informed := hear(local.voter, sender)) != local.voter:
-            local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home needs time to ask for a lease.
-            local.save_voter(informed)
+        if not local.is_exiting:  # Otherwise the home's next message would drop the note of this very shutdown.
+            local.save_voter(hear(local.voter, sender))
+        local.wait.note_message(sender, report, before, local.voter, local.now)
         self.job_results.received(sender, report)
         answer = Kind.REPLY
         if report.kind is Kind.RENEW and report.record.home == sender:
-            if report.record.term == local.record.term:  # If this voter refuses, the home stands again.
-                local.wait_until = local.grants_end_at = local.now + WAIT_S
-                local.listening.restart()
             if (voter := grant(local.voter, report.record.term)) is not None:
                 answer = Kind.GRANT
                 local.save_voter(voter)
         elif report.kind is Kind.GRANT:
             self.lease.granted(sender, report)
-        elif report.kind is Kind.ELECT and election is not None and election.term.candidate == sender:
-            # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
-            is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
-            voter = vote(local.voter, election, local.store.newest, has_waited=local.has_waited(election))
-            if voter is not None and is_known and not self.candidacy.outranks(election):
-                local.save_voter(voter)
-                self.candidacy.voted()
-        if report.kind is Kind.QUERY and report.record.home == sender and len(local.record.all_voters) == 1:
-            local.wait_until = min(local.wait_until, local.now)  # Nobody has a lease, and the home has booted.
-        self.candidacy.counted(sender)
+        elif report.kind is Kind.ELECT and report.election is not None and report.election.term.candidate == sender:
+            self._vote(report.election)
+        self.candidacy.received(sender, report)
         if report.kind in (Kind.QUERY, Kind.RENEW, Kind.ELECT):
-            local.send({sender}, answer, report.number)
+            local.send({sender}, answer, report.number)  # The term in a reply is the vote or the refusal.
+        # An idle group gets only repeated renewals, which change no decision.
         if not is_repeated or local.now >= self._advanced_at + ADVANCE_S_MAX:
             local.wake(local.now)
 
+    def _vote(self, election: Election) -> None:
+        local = self.local
+        # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
+        is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
+        has_waited = local.wait.allows_vote(election, local.record, local.is_due)
+        voter = vote(local.voter, election, local.store.newest, has_waited=has_waited)
+        if voter is not None and is_known and not self.candidacy.outranks(election):
+            local.save_voter(voter)
+            self.candidacy.voted()
+
     def _learn(self, record: Record) -> None:
-        local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
+        local, before = self.local, self.local.record
         if self.candidacy.overrules(record):
             return
         voter = learn(local.voter, record)
-        if local.here.node in local.record.holders ^ voter.record.holders:
+        local.wait.note_record(before, voter.record, local.now)
+        if local.here.node in before.holders ^ voter.record.holders:
             for kind in (OpenStore, PullSnapshot):  # Otherwise the home would drop it each time that it asks again.
                 local.store.forget_failure(kind)
-        if voter.record.term != local.record.term:
-            local.listening.restart()
-            self._relieved_by = local.now + RELIEF_S
+        if voter.record.term != before.term:
+            self._relieved_by = local.now + RELIEF_S  # A new home needs its own time to do without this voter.
         is_own = record.home == local.here.node and not record.successor and not record.is_ended
-        if is_own and record.term > local.record.term:
+        if is_own and record.term > before.term:
             # The agent's state is older than this term, as after a restore. The store still has the term's live data.
-            voter, is_fenced = replace(voter, live=record.term), local.saved.is_fenced or len(record.all_voters) > 1
             self.lease.begin()
-            ready = replace(local.saved, stage=Stage.READY, start_from=None, sources=None)
-            local.save(replace(ready, voter=voter, is_fenced=is_fenced))
-        local.save_voter(voter)
-        if not was_voter and local.here.node in local.record.all_voters:
-            local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home has had no time to renew with it.
+            adopted = stages.adopt(local.saved, sources=None)
+            local.save(stages.become_home(adopted, replace(voter, live=record.term), adopted.slots))
+        else:
+            local.save_voter(voter)
 
     # Steps
 
-    def advance(self, *, may_begin: bool) -> None:
-        """Do what is due. ``may_begin``: no former group of the deployment still has live data here."""
-        local = self.local
-        local.advances, self._advanced_at = local.advances + 1, local.now
+    def advance(self, *, may_begin: bool, may_export: bool) -> None:
+        """Do what is due.
+
+        ``may_begin``: no former group of the deployment still has live data here.
+        ``may_export``: no group with a path around one of this group's has yet to export it.
+        """
+        local, self._advanced_at = self.local, self.local.now
+        local.note_advance()
         if (entry := local.state.group_entries.get(local.id)) is not None:
             self._learn(entry.record)
             if local.record.is_ended and local.record.home == local.here.node and not entry.record.is_ended:
@@ -191,17 +177,10 @@ class Group:
             self._step_down()
         elif local.voter.is_home:
             self.candidacy.advance(has_failed=bool(self.home.data_failure()) or self.home.resignation.is_running)
-            self.home.advance(is_candidate=self.candidacy.election is not None)
+            self.home.advance(is_candidate=self.candidacy.election is not None, may_export=may_export)
         else:
             self.home.end_operations("this node is no longer the home")
-            self._clean_up()
-            self._copy()
-            self._remind_successor()
-            self.candidacy.end_if_released()
-            if not self.candidacy.is_founder():
-                self.candidacy.advance()
-            elif may_begin:
-                self.candidacy.found()
+            self._holder.advance(may_begin=may_begin)
         self.home.check_holds()
         if local.store.contents is not None and (local.is_durable or local.is_stored_enough):
             self._thin()
@@ -212,7 +191,7 @@ class Group:
         """Check the host of a holder that may soon take over. Repair the store once its disk works again."""
         local = self.local
         local.writes.report()
-        if not self._may_be_needed():
+        if not self._holder.may_be_needed():
             self._checked_at = -math.inf
         elif local.now >= self._checked_at + CHECK_AGAIN_S:
             self._checked_at = local.now
@@ -224,33 +203,18 @@ class Group:
             local.writes.check(RENEW_S)
             local.wake(local.now + RENEW_S)
         if local.writes.needs_remount:
-            sharing = (each for each in local.all_groups() if each.deployment is local.deployment)
+            sharing = (each.local for each in self._all_groups() if each.local.deployment is local.deployment)
             if all(each.voter.live is None or each.has_stopped() for each in sharing):
                 local.writes.remount()
         else:
             local.store.forget_failure(CloseStore)  # Another group in the same image may have remounted it.
-
-    def _may_be_needed(self) -> bool:
-        """Whether this node is a holder, and its home is down, is late for its lease, or wants to hand over."""
-        local, record = self.local, self.local.record
-        if local.here.node not in record.holders or record.is_ended:
-            return False
-        if local.home_intent is not Intent.STAYS or local.awaited_scrub or record.home not in local.here.cluster.alive:
-            return True
-        is_late = local.here.node in record.all_voters and not local.has_recent_grant()
-        return is_late and local.is_due(local.grants_end_at - WAIT_S / 2)
-
-    def _is_holder(self) -> bool:
-        local, record = self.local, self.local.record
-        is_listed = local.here.node in (*record.holders, record.home, record.successor) and not record.is_ended
-        return is_listed or self.candidacy.is_promoting
 
     def _is_promised(self) -> bool:
         local, spec = self.local, self.local.spec
         return spec is not None and any(p.slot in spec.slots for p in local.state.promises_of(local.here.node))
 
     def _needs_store(self) -> bool:
-        return self.local.saved.has_store or self._is_holder() or self._is_promised()
+        return self.local.saved.has_store or self._holder.keeps_copies or self._is_promised()
 
     def _must_step_down(self) -> bool:
         local, spec = self.local, self.local.spec
@@ -267,7 +231,7 @@ class Group:
         assert live is not None
 
         def stepped_down(position: Position | None) -> None:
-            local.save(replace(local.saved, voter=step_down(local.voter), stage=Stage.RELEASED, start_from=None))
+            local.save(stages.release(local.saved, step_down(local.voter)))
             if position is not None:
                 local.tell("another node has taken over; this host's last writes are kept as a snapshot")
 
@@ -276,66 +240,9 @@ class Group:
         if local.store.contents is None or local.store.is_busy or not local.has_stopped():
             return
         if local.saved.stage is Stage.STARTING or not local.store.has_live_data:
-            stepped_down(None)
+            stepped_down(None)  # The services have written nothing that a snapshot lacks.
         else:
             local.take_snapshot(live, stepped_down, "the last writes before another node took over")
-
-    def _clean_up(self) -> None:
-        """Remove the fence and the live data of a former home."""
-        local, store, saved = self.local, self.local.store, self.local.saved
-
-        def set_stage(stage: Stage) -> None:
-            local.save(replace(local.saved, stage=stage))
-
-        if not local.is_durable:
-            return
-        if saved.is_fenced:
-            self.lease.remove()
-        is_unknown = store.has_live_data and local.has_stopped()
-        if saved.stage is Stage.RELEASED and store.contents is not None:
-            store.change(DiscardLiveData(saved.store), lambda: set_stage(Stage.NONE))
-        elif is_unknown and is_replicating(local.state, local.id) and not self.candidacy.is_founder():
-            # The agent has lost its record of this data, so the snapshot gets a term that no election uses.
-            term, reason = Term(0, local.here.node, 0, local.here.node), "data from before the agent's state was lost"
-            local.take_snapshot(term, lambda _: set_stage(Stage.RELEASED), reason)
-
-    def _copy(self) -> None:
-        local, record = self.local, self.local.record
-        source = self._source()
-        report = local.report_of(source, since=local.now - WAIT_S)
-        if self._is_holder() and report is not None and report.newest is not None and report.newest.term == record.term:
-            if local.store.newest is None or local.store.newest < report.newest:
-                self.transfers.pull(source, report.newest)
-            else:
-                local.store.forget_failure(PullSnapshot)
-        elif report is not None and report.problem:
-            local.store.forget_failure(PullSnapshot)  # The source's disk has failed, and not this one.
-        if (status := local.problem() or local.obstacle()) != self._reported and self._is_holder():
-            self._reported = status
-            local.send({record.home}, Kind.REPLY)
-
-    def _source(self) -> NodeId:
-        """Return the node to copy from: the home or, while that is up and is not heard from, another holder."""
-        local, record, spec = self.local, self.local.record, self.local.spec
-        if spec is None or record.home not in local.here.cluster.alive or not self._is_holder():
-            return record.home
-        _, heard_at = local.reports.get(record.home, (None, self._started_at))
-        if self.transfers.is_resuming(record.home) or not local.is_due(heard_at + spec.settings.every_s + 4 * RENEW_S):
-            return record.home
-        others = [node for node in sorted(record.holders - {local.here.node}) if node in local.here.cluster.alive]
-        if local.is_due(self._asked_at + RENEW_S):
-            self._asked_at = local.now
-            local.send([*others, record.home], Kind.QUERY)
-            local.wake(local.now + RENEW_S)
-        copies = [(r.newest, node) for node in others if (r := local.report_of(node, local.now - WAIT_S)) and r.newest]
-        return max(copies)[1] if copies else record.home
-
-    def _remind_successor(self) -> None:
-        local, record = self.local, self.local.record
-        if record.home == local.here.node and record.successor and local.is_due(self._reminded_at + RENEW_S):
-            self._reminded_at = local.now
-            local.send({record.successor}, Kind.QUERY)
-            local.wake(local.now + RENEW_S)
 
     def _thin(self) -> None:
         local, store = self.local, self.local.store
@@ -344,7 +251,7 @@ class Group:
             store.update(None)
             local.save(replace(local.saved, has_store=False))
 
-        if not (self._is_holder() or self._is_promised() or local.voter.live is not None):
+        if not (self._holder.keeps_copies or self._is_promised() or local.voter.live is not None):
             kept = kept_snapshots(store.snapshots, local.record, local.here.node)
             doomed = [snapshot for snapshot in store.snapshots if snapshot not in kept]
             if not store.snapshots and not store.has_live_data:
@@ -463,29 +370,16 @@ class Group:
         is_first = local.store.contents is not None and leads_to_home and not has_home
         return None if is_first or is_postponed else MissingContent("preparing its replicated storage")
 
-    # Commands
-
-    def promote(self, *, is_forced: bool) -> Promotion:
-        """Make this node the home. Without ``is_forced`` it must be a voter, and a majority must vote for it."""
-        if self.candidacy.is_promoting:
-            raise CommandError(ErrorCode.CONFLICT, "another promotion is running")
-        self.local.store.forget_failure(PullSnapshot)
-        self.local.store.forget_failure(OpenStore)
-        self.candidacy.promotion = Promotion(began_at=self.local.now, is_forced=is_forced)
-        self.local.wake(self.local.now)
-        return self.candidacy.promotion
+    # Exits
 
     def begin_exit(self, *, may_restart: bool) -> None:
         """Take over nothing from now on, and store that this voter may miss the home's next writes."""
-        local, cluster = self.local, self.local.here.cluster
-        local.is_exiting = True
-        is_home_up = local.record.home in cluster.alive or local.record.home in cluster.awaited
-        if is_home_up and len(local.record.all_voters) > 1:
-            at_s = float(local.here.clock.wall_s()) if may_restart and not local.voter.was_down else None
-            local.save(replace(local.saved, voter=shut_down(local.voter), restarting_at_s=at_s))
+        local = self.local
+        local.note_exit(may_restart=may_restart)
         if not may_restart and local.is_staying(local.here.node):
-            local.going_down[local.here.node] = cluster.alive[local.here.node]
+            local.note_going_down(local.here.node)
             self._going_down_at, self._relieved_by = local.now, local.now + RELIEF_S
+        # The holders wait for a home that restarts, and the home replaces a voter that stays down.
         if len(local.record.all_voters) > 1 and (local.voter.is_home or not may_restart):
             local.send(local.record.nodes, Kind.QUERY)
         local.wake(local.now)

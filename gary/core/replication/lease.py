@@ -81,6 +81,12 @@ class Lease:
         self._needed_since, self._renew_at, self._renewal = self._group.now, -math.inf, None
         self._may_be_left_over = True
 
+    def require(self) -> None:
+        """Let the containers run only under a lease from now on. That must be stored before other voters are listed."""
+        if not self._group.saved.is_fenced:
+            self.begin()
+            self._group.save(replace(self._group.saved, is_fenced=True))
+
     def addresses_of(self, slot: Slot) -> frozenset[str]:
         """Return the addresses of the slot's container on this node, in its promised and its current version."""
         group, state = self._group, self._group.state

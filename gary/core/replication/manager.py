@@ -28,7 +28,6 @@ from gary.spec.host_data import is_within
 if TYPE_CHECKING:
     from gary.core.replication.batches import Batches
     from gary.core.replication.group import Group
-    from gary.core.replication.participant import Participant
 
 
 class ReplicationManager:
@@ -80,7 +79,7 @@ class ReplicationManager:
             self._batches = self._batches or Batches(here)
             known = self._groups.setdefault(deployment, known)
             look_soon = partial(self._touched.setdefault, deployment)
-            known[id] = Group(Participant(here, held, saved, look_soon, self.participants, self._batches))
+            known[id] = Group(Participant(here, held, saved, look_soon, self._batches), self.all_groups)
         return known
 
     def left_behind(self, deployment: DeploymentId) -> set[str]:
@@ -116,13 +115,10 @@ class ReplicationManager:
 
     def converting(self) -> set[DeploymentId]:
         """Return the deployments whose data may be moving into or out of replicated storage."""
-        return {*self._changing, *(each.deployment.id for each in self.participants() if each.is_converting)}
+        return {*self._changing, *(each.local.deployment.id for each in self.all_groups() if each.local.is_converting)}
 
     def all_groups(self) -> Iterator[Group]:
         return (group for groups in self._groups.values() for group in groups.values())
-
-    def participants(self) -> Iterator[Participant]:
-        return (group.local for group in self.all_groups())
 
     def _drop(self, deployment: DeploymentId) -> None:
         """Keep the state and the data of a deployment that this node no longer has, for its next deploy."""
@@ -151,8 +147,8 @@ class ReplicationManager:
             if self.is_changing(id) or deployment is None or deployment.state.spec is None:
                 continue
             for group in groups.values():
-                group.home.may_export = group.local.spec is not None or self._may_export(id, group)
-                group.advance(may_begin=not self._has_former_data(id))
+                may_export = group.local.spec is not None or self._may_export(id, group)
+                group.advance(may_begin=not self._has_former_data(id), may_export=may_export)
             if (decided := self._decisions(deployment)) != self._decided.get(id):
                 self._decided[id] = decided
                 self._node.evaluate(id)

@@ -23,6 +23,9 @@ class Operation:
     is_over: bool = False
     error: str = ""
 
+    def note_step(self, step: str) -> None:
+        self.step = step
+
     def end(self, error: str = "") -> None:
         self.is_over, self.error = True, error
 
@@ -89,3 +92,10 @@ class SnapshotHold(Operation):
 
     position: Position | None = None
     taken_at: float = 0.0
+
+    def note_taken(self, position: Position, now: float) -> None:
+        self.position, self.taken_at = position, now
+
+
+AddHold = Callable[[SnapshotHold], None]
+"""Asks the home to take a snapshot for a hold."""

@@ -14,7 +14,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Fitness
 from gary.core.failover.protocol import (
-    BOOT_WAIT_S,
+    LEASE_S,
     NO_TERM,
     RENEW_S,
     WAIT_S,
@@ -25,6 +25,7 @@ from gary.core.failover.protocol import (
     Voter,
     lacks_only_minimum,
     reaches_minimum,
+    shut_down,
     upholds_minimum,
 )
 from gary.core.failover.records import (
@@ -32,13 +33,12 @@ from gary.core.failover.records import (
     Kind,
     Report,
     SavedGroup,
-    ScrubReport,
     Snapshot,
     Stage,
-    encode_report,
     encode_saved,
     note_of,
 )
+from gary.core.failover.vote_wait import VoteWait
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     ExportData,
@@ -48,12 +48,11 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
     anonymous_volumes_of,
 )
-from gary.core.messaging.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.batches import Batches
 from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.listening import Listening
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.outbox import Outbox
 from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
@@ -68,27 +67,17 @@ EARLY_S = 0.001
 """A timer may fire this much too early."""
 LATE_S = RENEW_S + 0.5
 """A home is late this long after a holder's last grant."""
-DOWN_REPEAT_S = 7.5
-"""How often a request is repeated to a node that gossip has declared dead."""
 WITNESS_RENEW_S = 4 * RENEW_S
 """How often a voter without a copy is asked for a grant while the holders suffice. Its wait must not end."""
 
 
 class Participant:
-    """This node in one group.
+    """This node in one group. Other classes read its attributes, and change them only through its methods.
 
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
-    - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
     - ``advances``: how often the group has been advanced.
-    - ``busy_until``: how long it shares this node's budget for snapshots with the other groups.
-    - ``scrubs_asked``, by node, and ``scrub_passed``: see ``ScrubReport``.
-    - ``wait_until``: when it may vote for a node other than its last grantee. ``grants_end_at``: the same, without
-      the longer wait after a boot.
-    - ``continued_terms``: earlier terms of which its live data is known to have every write.
-    - ``is_exiting``: the agent is about to exit. ``was_confirmed``: a peer has named it as the home since it started.
-    - ``all_groups()``: this node's groups of all deployments. ``is_resigning``: it sends its data in order to resign.
-    - ``going_down``: the nodes whose agent is about to exit and is not just restarting, each with that boot epoch.
+    - ``is_exiting``: the agent is about to exit.
     """
 
     def __init__(
@@ -97,7 +86,6 @@ class Participant:
         deployment: Deployment,
         saved: SavedGroup,
         look_soon: Callable[[], None],
-        all_groups: Callable[[], Iterable[Participant]],
         batches: Batches,
     ) -> None:
         self.here = here
@@ -106,34 +94,25 @@ class Participant:
         self.store = LocalStore(here, self.wake, self.tell, lambda: self.record)
         self.writes = WriteChecks(self)
         self.starts = StartFailures(self)
-        self.listening = Listening(here.node)
-        self.all_groups = all_groups
         self.batches = batches
-        self.intent = Intent.STAYS
+        self.outbox = Outbox(here, saved.store, batches)
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
-        self.wait_until = here.clock.now + (BOOT_WAIT_S if self.has_booted else WAIT_S)
-        self.grants_end_at = here.clock.now + WAIT_S
-        self.continued_terms: set[Term] = set()
-        self.is_resigning = self.is_exiting = self.was_confirmed = False
-        self.going_down: dict[NodeId, int] = {}
-        self.only_puller: NodeId = ""
-        self.busy_until = -math.inf
+        self.wait = VoteWait(here.node, here.clock.now, has_booted=self.has_booted)
+        self.is_exiting = False
         self.advances = 0
-        self.scrubs_asked: dict[NodeId, int] = {}
-        self.scrub_passed = 0
+        self._going_down: dict[NodeId, int] = {}
         self._look_soon = look_soon
         self._unwritten = 0
-        self._unsent: dict[tuple[NodeId, Kind], Report] = {}
         self._wake_at = math.inf
         self._timers: set[float] = set()
         self._is_watching_grants = False
         self._renewal_number = 0
-        self._asked_down: dict[tuple[NodeId, Kind], tuple[int, float]] = {}
         self._all_asked_in: object = None
         self._told = -1, ""
         """The last reported ``obstacle``, which renewals repeat until the next of the ``advances``."""
         self._noted_specs: object = None
+        self._end_restart()
 
     @property
     def state(self) -> State:
@@ -221,7 +200,7 @@ class Participant:
 
     def is_staying(self, node: NodeId) -> bool:
         """Whether ``node`` is up, and has not said that it is going down."""
-        return self.here.cluster.alive.get(node) not in (None, self.going_down.get(node))
+        return self.here.cluster.alive.get(node) not in (None, self._going_down.get(node))
 
     def can_others_elect(self) -> bool:
         others = self.record.all_voters - self.unwritable_voters() - {self.here.node}
@@ -289,17 +268,15 @@ class Participant:
             if not self.has_recent_grant():
                 self._look_soon()
 
-        late_at = self.grants_end_at - WAIT_S + LATE_S
+        late_at = self.wait.leases_end_at - WAIT_S + LATE_S
         is_recent = self.now < late_at - EARLY_S
         if is_recent and not self._is_watching_grants:
             self._is_watching_grants = True
             self.batches.call_at(late_at, check)
         return is_recent
 
-    def has_waited(self, election: Election) -> bool:
-        """Whether this voter's wait is over. An operator need not wait for a home that may be booting."""
-        has_listened = self.is_due(self.wait_until) and self.listening.allows(election.term.candidate, self.record)
-        return has_listened or (election.accepts_loss and self.is_due(self.grants_end_at))
+    def note_advance(self) -> None:
+        self.advances += 1
 
     # Durable state and messages
 
@@ -319,6 +296,22 @@ class Participant:
     def save_voter(self, voter: Voter) -> None:
         if voter != self.voter:
             self.save(replace(self.saved, voter=voter))
+
+    def note_exit(self, *, may_restart: bool) -> None:
+        """Store that this voter may miss the home's next writes, so that two such voters do not replace it."""
+        cluster, self.is_exiting = self.here.cluster, True
+        is_home_up = self.record.home in cluster.alive or self.record.home in cluster.awaited
+        if is_home_up and len(self.record.all_voters) > 1:
+            # A quick restart must not drop the note of an earlier, longer absence.
+            at_s = float(self.here.clock.wall_s()) if may_restart and not self.voter.was_down else None
+            self.save(replace(self.saved, voter=shut_down(self.voter), restarting_at_s=at_s))
+
+    def _end_restart(self) -> None:
+        """Drop the note of a shutdown if the agent has only restarted, within the time of one lease."""
+        if (restarting_at_s := self.saved.restarting_at_s) is not None:
+            is_brief = not self.has_booted and 0 <= self.here.clock.wall_s() - restarting_at_s < LEASE_S
+            voter = replace(self.voter, was_down=False) if is_brief else self.voter
+            self.save(replace(self.saved, voter=voter, restarting_at_s=None))
 
     def note_name(self) -> None:
         """Name the store after another slot if its own has left the group."""
@@ -379,25 +372,10 @@ class Participant:
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
         for node in sorted(nodes):
-            if node != self.here.node and node in self.state.holders and not self._is_needless(node, kind, number):
-                may_pull = not voter.is_home or self.only_puller in ("", node)
-                scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, may_be_damaged)
-                self._unsent[node, kind] = replace(report, newest=newest if may_pull else None, scrub=scrub)
-                if is_stalled or node in early:
-                    stored = self.durable.voter
-                    self._post(node, replace(self._unsent.pop((node, kind)), term=stored.term, record=stored.record))
+            if node != self.here.node and node in self.state.holders:
+                stored = self.durable.voter if is_stalled or node in early else None
+                self.outbox.put(node, report, stored, is_home=voter.is_home, may_be_damaged=may_be_damaged)
         self._flush()
-
-    def _is_needless(self, node: NodeId, kind: Kind, number: int) -> bool:
-        """Whether this repeats a recent request to a node that is down. After a gap, it would answer each of them."""
-        if kind not in (Kind.QUERY, Kind.RENEW) or node in self.here.cluster.alive:
-            self._asked_down.pop((node, kind), None)
-            return False
-        last_number, at = self._asked_down.get((node, kind), (number, -math.inf))
-        if number == last_number and self.now < at + DOWN_REPEAT_S:
-            return True
-        self._asked_down[node, kind] = number, self.now
-        return False
 
     def _first_asked(self, voters: set[NodeId]) -> set[NodeId]:
         """Return the ``voters`` that get the first request of a renewal: mostly just the holders, if they suffice."""
@@ -408,14 +386,20 @@ class Participant:
         return voters if is_all_due or not record.has_half((self.here.node, *prompt)) else voters & record.holders
 
     def _flush(self) -> None:
-        if not self._unwritten:
-            unsent, self._unsent = self._unsent, {}
-            for (node, _), report in unsent.items():
-                self._post(node, report)
+        if self.is_durable:
+            self.outbox.flush()
 
-    def _post(self, node: NodeId, report: Report) -> None:
-        current = report if self.intent is Intent.STAYS else replace(report, intent=self.intent)
-        self.batches.send(node, GroupReport(self.deployment.id, self.id, encode_report(current)))
+    # What the peers have said
+
+    def note_report(self, sender: NodeId, report: Report) -> None:
+        self.reports[sender] = report, self.now
+        self.store.note_current(report.newest, report.current_s)
+        if report.is_going_down:
+            self.note_going_down(sender)
+
+    def note_going_down(self, node: NodeId) -> None:
+        """The note names the node's boot epoch, so it ends when its agent starts again."""
+        self._going_down[node] = self.here.cluster.alive.get(node) or 0
 
     def report_of(self, node: NodeId, since: float = -math.inf) -> Report | None:
         """Return the last report of ``node``, unless it arrived before ``since``."""
@@ -427,7 +411,7 @@ class Participant:
         """The number of the scrub of this node's copy for which the home waits, or 0."""
         report = self.report_of(self.record.home, since=self.now - WAIT_S)
         asked = 0 if report is None or report.scrub is None else report.scrub.asked
-        return 0 if asked == self.scrub_passed else asked
+        return 0 if asked == self.outbox.scrub_passed else asked
 
     @property
     def home_intent(self) -> Intent:

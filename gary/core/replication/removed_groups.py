@@ -7,10 +7,10 @@ is on disk before the next one, and the export can be repeated after a crash.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from gary.core.deployments.documents.state import Home
-from gary.core.failover.protocol import Position, force, revise, step_down
+from gary.core.failover import stages
+from gary.core.failover.protocol import Position, force
 from gary.core.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
@@ -74,14 +74,14 @@ class RemovedGroup:
         """Return the state in which this node is the home, with its newest data. Raises ``TaskFailed``."""
         saved, newest = self.saved, self.newest
         if self.has_live_data:
-            saved = replace(saved, stage=Stage.READY)
+            saved = stages.adopt(saved, saved.sources)
         elif newest is not None:
-            saved = replace(saved, stage=Stage.STARTING, start_from=newest.position, sources=newest.sources)
+            saved = stages.start_from(saved, newest.position, newest.sources)
         else:
             raise TaskFailed("this host has no copy")
         ancestors = () if newest is None else (*newest.ancestors, newest.position)
         count = max([force_count, *(each.position.term.force + 1 for each in self._snapshots)])
-        return replace(saved, voter=force(saved.voter, count, ancestors), slots=tuple(sorted(self.slots)))
+        return stages.become_home(saved, force(saved.voter, count, ancestors), tuple(sorted(self.slots)))
 
     async def export(self, owned: frozenset[str]) -> list[str]:
         """Export the data if this node is the home. Then delete the live data, of which a snapshot is kept.
@@ -92,18 +92,17 @@ class RemovedGroup:
         if self.saved.voter.is_home:
             if self.saved.stage is Stage.STARTING and self.saved.start_from is not None:
                 self._update(await tasks.io(StartFromSnapshot(store, name_of(self.saved.start_from))))
-                await self.save(replace(self.saved, stage=Stage.READY, start_from=None))
+                await self.save(stages.note_prepared(self.saved, self.saved.versions))
             if self._contents.has_live_data:  # An import that had not finished has left the ordinary data in place.
                 await self._keep_snapshot()
                 before = {each.mount: each.earlier for each in await self.exported()}
                 await tasks.io(ExportData(store, self._owner, owned))
                 replaced = (each for each in await self.exported() if each.mount in before)
                 renamed = [name for each in replaced for name in each.earlier if name not in before[each.mount]]
-            voter = step_down(revise(self.saved.voter, replace(self.saved.voter.record, is_ended=True)))
-            await self.save(replace(self.saved, voter=voter, stage=Stage.RELEASED))
+            await self.save(stages.note_exported(self.saved))
         if self.saved.stage is Stage.RELEASED:
             await tasks.io(DiscardLiveData(store))
-            await self.save(replace(self.saved, stage=Stage.NONE))
+            await self.save(stages.note_discarded(self.saved))
         return renamed
 
     async def exported(self) -> tuple[ExportedData, ...]:

@@ -63,7 +63,7 @@ class Scrubs:
         elif store.contents is None or store.newest is None:
             self._cursor, self._asked = None, 0
             store.forget_failure(ScrubSnapshot)
-        elif group.saved.stage in (Stage.NONE, Stage.READY) and not (group.voter.is_home and group.only_puller):
+        elif group.saved.stage in (Stage.NONE, Stage.READY) and not (group.voter.is_home and group.outbox.only_puller):
             self._check_newest(store.contents, store.newest)
 
     def _check_newest(self, contents: StoreContents, newest: Position) -> None:
@@ -99,7 +99,8 @@ class Scrubs:
             return
         self._cursor = step.cursor
         if step.cursor is None:
-            self._read_errors, group.scrub_passed = step.contents.read_errors, self._asked
+            self._read_errors = step.contents.read_errors
+            group.outbox.note_scrub_passed(self._asked)
             self._rested_at = group.now + max(AGAIN_S, REST * (group.now - self._began_at))
             group.send({group.record.home}, Kind.REPLY)
 
@@ -113,7 +114,7 @@ class Scrubs:
                     "choose another one, or first use 'gary move' to continue on a host with an intact copy"
                 )
             elif step.cursor is None:
-                restoration.is_verified = True
+                restoration.note_verified()
             else:
                 self._restoration_cursor = step.cursor
 
@@ -144,7 +145,8 @@ class Scrubs:
     def _report(self) -> None:
         group, damage = self._group, self._group.store.damage
         if bool(damage) != self._was_damaged:
-            self._was_damaged, group.scrub_passed = bool(damage), 0
+            self._was_damaged = bool(damage)
+            group.outbox.forget_scrub()
             state = f"is damaged: {damage}" if damage else "is no longer damaged"
             group.tell(f"the data on {group.name(group.here.node)} {state}")
             group.send({group.record.home}, Kind.REPLY)

@@ -98,7 +98,7 @@ class Transfers:
             self._partial = None
             if self._failures % (INCREMENT_ATTEMPTS + 1) == INCREMENT_ATTEMPTS:
                 held = []  # Increments and whole snapshots alternate, because the cause may also be the source's disk.
-        store.running = PullSnapshot
+        store.begin_pull()
         arguments = {"deployment": group.deployment.id, "group": group.id, "name": name_of(position), "held": held}
         call = here.tasks.call(source, ops.SNAPSHOT_TICKET, arguments, REQUEST_TIMEOUT_S)
         call.then(answered, unanswered)
@@ -129,7 +129,8 @@ class Transfers:
             if isinstance(result, Interruption):
                 interrupted(result)
                 return
-            store.running, self._failures, self._partial = None, 0, None
+            store.end_pull()
+            self._failures, self._partial = 0, None
             self.last_bytes = result.transferred_bytes
             here.counters["snapshot_bytes_pulled"] += result.transferred_bytes
             store.forget_failure(PullSnapshot)
@@ -149,7 +150,7 @@ class Transfers:
         if partial is not None and source in group.here.cluster.alive:
             partial.attempts += 1
             if is_patient:
-                group.store.running = None
+                group.store.end_pull()
                 group.store.postpone(PullSnapshot, RESUME_PAUSES_S[partial.attempts - 1])
                 return
         self._failed(source, reason)
@@ -157,7 +158,8 @@ class Transfers:
 
     def _failed(self, source: NodeId, reason: str) -> None:
         group, store = self._group, self._group.store
-        store.running, self._was_unreached = None, False
+        store.end_pull()
+        self._was_unreached = False
         if source in group.here.cluster.alive:
             store.record_failure(PullSnapshot, f"cannot copy from {group.name(source)}: {reason}", RETRY_S)
             group.send({source}, Kind.QUERY)

@@ -200,7 +200,7 @@ def _may_home_serve(group: Group) -> bool:
     if local.voter.is_home:
         is_open = group.lease.is_held or not local.saved.is_fenced
         return local.is_running() and is_open and not group.home.data_failure()
-    may_have_lease = len(local.record.all_voters) > 1 and local.now < local.grants_end_at
+    may_have_lease = len(local.record.all_voters) > 1 and local.now < local.wait.leases_end_at
     return may_have_lease or home in cluster.awaited or (home in cluster.alive and home != local.here.node)
 
 

@@ -107,7 +107,7 @@ async def begin(here: CommandedNode, command: Command, deployment: Deployment) -
         group = local_group(here, command, deployment)
     if own_report(group).is_serving or tuple(term) != group.local.record.term:
         raise CommandError(ErrorCode.CONFLICT, "the home of the data has just changed", STATUS_HINT)
-    promotion = group.promote(is_forced=command.has_flag("force"))
+    promotion = group.candidacy.promote(is_forced=command.has_flag("force"))
     group.local.tell(f"an operator has asked {group.local.name(here.node)} to take over")
     return {**plan, "id": operation_id(group, PROMOTION, promotion), "step": "running"}
 

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 
 from gary.core.commands.command import Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
-from gary.core.failover.protocol import step_down
-from gary.core.failover.records import Stage
+from gary.core.failover import stages
 from gary.core.io.snapshot_requests import DeleteSnapshots, DiscardLiveData, ListStores, OpenStore, RemoveStore
 from gary.core.tasks import TaskFailed, wait_for
 from gary.data.snapshots import ListedStore, Store
@@ -52,12 +50,11 @@ async def remove_store(here: CommandedNode, name: str) -> None:
 
 
 async def _delete(here: CommandedNode, store: Store) -> None:
-    """Delete the store of a deployment that this node no longer has. The terms stay, so that none is used twice."""
+    """Delete the store of a deployment that this node no longer has."""
     tasks, replicator = here.tasks, here.replicator
     with replicator.changing(store.deployment):
         if (saved := replicator.removed_groups(store.deployment).get(store.group)) is not None:
-            cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
-            written = wait_for(replicator.save_removed, cleared)
+            written = wait_for(replicator.save_removed, stages.delete_store(saved))
             if saved.voter.live is not None:
                 _forget_home(here, store, saved.slots)
             await written

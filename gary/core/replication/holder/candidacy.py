@@ -18,6 +18,7 @@ from gary.core.deployments.data.replicated_groups import (
 )
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.failover import stages
 from gary.core.failover.protocol import (
     LEASE_S,
     RENEW_S,
@@ -25,24 +26,24 @@ from gary.core.failover.protocol import (
     Election,
     Position,
     Record,
+    Term,
     Voter,
     copy_of,
     force,
     may_overrule,
     reaches_minimum,
-    revise,
     stand,
-    step_down,
     win,
 )
-from gary.core.failover.records import Intent, Kind, Stage, Takeover, name_of
-from gary.core.io.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
+from gary.core.failover.records import Intent, Kind, Report, Stage, Takeover, name_of
+from gary.core.failover.vote_wait import LISTEN_S
+from gary.core.io.snapshot_requests import OpenStore, PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.core.replication.document_entry import publish
 from gary.core.replication.lease import Lease
-from gary.core.replication.listening import LISTEN_S, POLL_S
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
+from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, rendezvous, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
@@ -50,6 +51,8 @@ from gary.spec import Partition
 SURVEY_S = 1.0
 """How long a candidate waits for the others to report their copies."""
 RESEND_S = 0.5
+POLL_S = 1.1
+"""How often a holder polls the voters while its home is late."""
 STAGGER_S = 3.0
 """How long each candidate leaves to the one before it."""
 FAULTY_S = 30.0
@@ -84,10 +87,27 @@ class Candidacy:
         self._alone_at = group.now
         self._overruled = Record()
         """The newest record above which this home has decided to force a term."""
+        self._was_confirmed = False
+        """Whether a peer has named this node as the home since its agent started."""
+        self._continued_terms: set[Term] = set()
 
     @property
     def is_promoting(self) -> bool:
         return self.promotion is not None and not self.promotion.is_over
+
+    def promote(self, *, is_forced: bool) -> Promotion:
+        """Make this node the home. Without ``is_forced`` it must be a voter, and a majority must vote for it."""
+        if self.is_promoting:
+            raise CommandError(ErrorCode.CONFLICT, "another promotion is running")
+        self._group.store.forget_failure(PullSnapshot)
+        self._group.store.forget_failure(OpenStore)
+        self.promotion = Promotion(began_at=self._group.now, is_forced=is_forced)
+        self._group.wake(self._group.now)
+        return self.promotion
+
+    def has_writes_of(self, term: Term) -> bool:
+        """Whether this home's live data is known to have every write of ``term``."""
+        return term == self._group.record.term or term in self._continued_terms
 
     def outranks(self, rival: Election) -> bool:
         """Whether this node refuses ``rival`` its vote. Two candidates that vote for each other both give up."""
@@ -105,7 +125,7 @@ class Candidacy:
             return False
         containers = group.deployment.slot_supervisor.containers()
         is_running = any(c.state is ContainerState.RUNNING for slot in group.slots for c in containers.get(slot, ()))
-        if is_running and (group.was_confirmed or not group.has_booted) and rival.term > self._overruled.term:
+        if is_running and (self._was_confirmed or not group.has_booted) and rival.term > self._overruled.term:
             self._overruled = rival
         return rival.term <= self._overruled.term
 
@@ -113,10 +133,12 @@ class Candidacy:
         """Leave time to the candidate for which this node has just voted."""
         self.election, self._not_before = None, self._group.now + STAGGER_S
 
-    def counted(self, node: NodeId) -> None:
-        election, report = self.election, self._group.report_of(node)
-        if election is not None and report is not None and report.term == election.term and node not in election.votes:
-            self.election, self._asked_at = replace(election, votes=election.votes | {node}), -math.inf
+    def received(self, sender: NodeId, report: Report) -> None:
+        self._was_confirmed |= report.record.home == self._group.here.node
+        election = self.election
+        if election is not None and report.term == election.term and sender not in election.votes:
+            # The others are asked again at once, because the old home's vote ends their waits.
+            self.election, self._asked_at = replace(election, votes=election.votes | {sender}), -math.inf
 
     def advance(self, *, has_failed: bool = False) -> None:
         """``has_failed``: this node is the home and cannot serve. A new term would outrank all copies that can."""
@@ -163,7 +185,7 @@ class Candidacy:
 
     def _listen(self, *, is_home_late: bool) -> None:
         group = self._group
-        group.listening.observe(is_home_late=is_home_late)
+        group.wait.note_home(is_late=is_home_late)
         if is_home_late and group.is_due(self._polled_at + POLL_S):
             self._polled_at = group.now
             group.send(group.record.all_voters, Kind.QUERY)
@@ -193,7 +215,7 @@ class Candidacy:
         )
         if may_heal and not is_down and group.home_intent is Intent.HAS_RESIGNED:
             return True
-        if not may_heal or not is_down or not group.is_due(group.wait_until):
+        if not may_heal or not is_down or not group.is_due(group.wait.ends_at):
             return None
         missing_since = here.cluster.missing_since(responsible)
         heard_at = here.swim.heard_elsewhere_at(responsible)
@@ -216,7 +238,7 @@ class Candidacy:
         is_up = record.home in here.cluster.alive or record.home in here.cluster.awaited
         if last is not None and last.is_restarting and is_up and not group.is_due(heard_at + RESTART_S):
             return False
-        return group.is_due(group.wait_until) and group.listening.allows(here.node, record)
+        return group.wait.is_over_for(here.node, record, group.is_due)
 
     def _delay_s(self) -> float:
         """Return how long this node leaves to better candidates."""
@@ -264,22 +286,21 @@ class Candidacy:
     def _promote(self, promotion: Promotion) -> None:
         group = self._group
         if group.voter.live is None and not self._has_newest_copy(is_known=False):
-            promotion.step = "fetching the newest copy"
+            promotion.note_step("fetching the newest copy")
             if error := group.problem():
                 group.store.forget_failure(PullSnapshot)
                 promotion.end(error)
         elif group.voter.is_deposed:
-            promotion.step = "stopping the services"
+            promotion.note_step("stopping the services")
         elif promotion.is_forced and group.store.damage:
-            group.store.accepts_damage = True
-            self._force()
-            group.store.accepts_damage = False
+            with group.store.accepting_damage():
+                self._force()
         elif copy_of(group.voter, group.store.newest) is None:
             promotion.end("no reachable node has a copy")
         elif promotion.is_forced:
             self._force()
         else:
-            promotion.step = "waiting for the voters to confirm that the old home is fenced"
+            promotion.note_step("waiting for the voters to confirm that the old home is fenced")
             self._run_election(accepts_loss=True)
             began_at = max(promotion.began_at, self._stood_at)
             if not promotion.is_over and (self.election is None or group.is_due(began_at + PROMOTION_S)):
@@ -323,7 +344,7 @@ class Candidacy:
                 return
             self._asked_at = -math.inf
             group.save_voter(replace(group.voter, attempt=election.term))
-        has_waited = group.has_waited(election)
+        has_waited = group.wait.allows_vote(election, group.record, group.is_due)
         won = win(group.voter, election, newest, self._ancestors(), has_waited=has_waited)
         if won is not None and self._is_store_settled():
             self._become_home(won, "won the election", has_waited=group.record.home not in (*election.votes, won.node))
@@ -371,17 +392,16 @@ class Candidacy:
             age_s = group.store.age_s(base.position)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
             sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
-            saved = replace(saved, stage=Stage.STARTING, start_from=base.position, sources=sources)
+            saved = stages.start_from(saved, base.position, sources)
             is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
-            group.continued_terms = {group.record.term} if is_handed_over else set()
+            self._continued_terms = {group.record.term} if is_handed_over else set()
             if not (is_handed_over or self.is_promoting):
                 takeover = self._takeover(age_s, has_waited=has_waited)
         else:
-            group.continued_terms.add(saved.voter.live)
+            self._continued_terms.add(saved.voter.live)
         if saved.voter.live is None or self._lease.has_expired:
             self._lease.begin()
-        is_fenced = saved.is_fenced or len(voter.record.all_voters) > 1
-        group.save(replace(saved, voter=voter, slots=group.data_slots, is_fenced=is_fenced))
+        group.save(stages.become_home(saved, voter, group.data_slots))
         publish(group, takeover=takeover)
         group.send(group.record.nodes, Kind.QUERY)
         self.election, self._due_since, self.waiting = None, None, ""
@@ -411,8 +431,7 @@ class Candidacy:
         is_lost = group.record.home not in group.here.cluster.alive and not group.record.is_ended
         if is_lost and is_former_released(state, entry) and group.deployment.replication.is_synced_with_all:
             voter = force(group.voter, self._force_count(), ())
-            voter = step_down(revise(voter, replace(voter.record, is_ended=True)))
-            group.save(replace(group.saved, voter=voter, slots=entry.slots))
+            group.save(stages.end_without_data(group.saved, voter, entry.slots))
             publish(group)
 
     # Beginning
@@ -456,8 +475,8 @@ class Candidacy:
             if group.spec is not None and self.is_founder():
                 voter = force(group.voter, self._force_count(), ())
                 self._lease.begin()
-                begun = replace(group.saved, voter=voter, slots=group.data_slots, sources=group.spec.sources)
-                group.save(replace(begun, stage=Stage.IMPORTING))
+                begun = stages.begin_import(group.saved, group.spec.sources)
+                group.save(stages.become_home(begun, voter, group.data_slots))
                 publish(group)
                 group.tell("moving the data into replicated storage")
 

@@ -16,12 +16,13 @@ from typing import NamedTuple
 
 from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.failover import stages
 from gary.core.failover.protocol import RENEW_S, Position, hand_over, revise
-from gary.core.failover.records import Kind, Stage
+from gary.core.failover.records import Kind
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.successors import may_succeed, successor_at_shutdown
-from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
+from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId
 
@@ -63,18 +64,18 @@ RESIGN_WHILE_DOWN = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESIGN)
 
 
 class Handover(HomeOperation):
-    """``holds``: the home's list, for which it takes snapshots. ``hold``: the one that this handover waits for.
+    """``hold``: that of the snapshot which this handover waits for.
 
     ``is_complete``: the services had stopped before ``hold`` began, so its snapshot has every write.
     """
 
-    def __init__(self, group: Participant, holds: list[SnapshotHold], rules: Rules, target: NodeId = "") -> None:
+    def __init__(self, group: Participant, add_hold: AddHold, rules: Rules, target: NodeId = "") -> None:
         super().__init__(began_at=group.now)
         self.target = target
         self.hold: SnapshotHold | None = None
         self.is_complete = False
         self._group = group
-        self._holds = holds
+        self._add_hold = add_hold
         self._rules = rules
         self._stopping_since = math.inf
 
@@ -146,7 +147,7 @@ class Handover(HomeOperation):
     def _release(self, target: NodeId, final: Position) -> None:
         group, self.phase = self._group, Phase.COMMITTED
         self.end()
-        group.save(replace(group.saved, voter=hand_over(group.voter, target, final.sequence), stage=Stage.RELEASED))
+        group.save(stages.release(group.saved, hand_over(group.voter, target, final.sequence)))
         group.send(group.record.nodes, Kind.QUERY)
         group.tell(f"handed over to {group.name(target)}")
 
@@ -165,7 +166,7 @@ class Handover(HomeOperation):
             self.hold = SnapshotHold(began_at=now)
         else:
             self.hold = Flush(began_at=now, patience_s=patience_s, possible_at=now)
-        self._holds.append(self.hold)
+        self._add_hold(self.hold)
         self._group.wake(now)
 
     def _drop_hold(self) -> None:
@@ -184,8 +185,8 @@ class Handover(HomeOperation):
 class Move(Handover):
     """Hands over to the ``target`` that an operator has asked for. It need not have a copy yet."""
 
-    def __init__(self, group: Participant, holds: list[SnapshotHold], target: NodeId) -> None:
-        super().__init__(group, holds, MOVE, target)
+    def __init__(self, group: Participant, add_hold: AddHold, target: NodeId) -> None:
+        super().__init__(group, add_hold, MOVE, target)
         self._passes = 0
 
     @property
@@ -232,8 +233,8 @@ class Move(Handover):
 class Shutdown(Handover):
     """Stops the services at once. If no holder may take over, it only sends them all the final snapshot."""
 
-    def __init__(self, group: Participant, holds: list[SnapshotHold]) -> None:
-        super().__init__(group, holds, SHUTDOWN)
+    def __init__(self, group: Participant, add_hold: AddHold) -> None:
+        super().__init__(group, add_hold, SHUTDOWN)
         self._stop_services()
 
     def reason_to_stop(self) -> str:

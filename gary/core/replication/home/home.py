@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
 from gary.core.deployments.data.data_check import unheard_owners
 from gary.core.deployments.data.group_homes import has_started_since_removal
 from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
-from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise, step_down
+from gary.core.failover import stages
+from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
@@ -50,23 +52,27 @@ class Home:
     """Acts while this node is the group's home.
 
     It advances one ``operation`` at a time. ``move``, ``snapshot_restore`` and ``shutdown`` are the latest of their
-    kinds, whose results are still asked for when they are over.
+    kinds, whose results are still asked for when they are over. ``all_homes()``: those of all groups on this node.
     """
 
-    def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
+    def __init__(
+        self, group: Participant, lease: Lease, transfers: Transfers, all_homes: Callable[[], Iterable[Home]]
+    ) -> None:
         self.recruiting = Recruiting(group)
-        self.resignation = Resignation(group, lease, self)
+        self.resignation: Resignation = Resignation(
+            group, lease, self, lambda: (home.resignation for home in all_homes())
+        )
         self.versions = Versions(group)
         self.move: Move | None = None
         self.snapshot_restore: SnapshotRestore | None = None
         self.shutdown: Shutdown | None = None
-        self.holds: list[SnapshotHold] = []
-        self.may_export = True
-        """False while a group with a path around one of this group's has yet to export it."""
+        self._holds: list[SnapshotHold] = []
         self._group = group
         self._lease = lease
         self._transfers = transfers
-        self._schedule = SnapshotSchedule(group, transfers)
+        self._schedule: SnapshotSchedule = SnapshotSchedule(
+            group, transfers, lambda: (home._schedule for home in all_homes())
+        )
         self._operations: list[HomeOperation] = []
         """The current operation, and those that wait for it. A shutdown stays when it is over."""
         self._had_stopped = False
@@ -165,7 +171,7 @@ class Home:
             return current
         self._check_idle()
         self.recruiting.declined.forget(target)
-        self.move = Move(self._group, self.holds, target)
+        self.move = Move(self._group, self.add_hold, target)
         self._operations.append(self.move)
         return self.move
 
@@ -188,8 +194,11 @@ class Home:
     def hold_snapshot(self) -> SnapshotHold:
         """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
         self._check_idle()
-        self.holds.append(SnapshotHold(began_at=self._group.now))
-        return self.holds[-1]
+        self.add_hold(hold := SnapshotHold(began_at=self._group.now))
+        return hold
+
+    def add_hold(self, hold: SnapshotHold) -> None:
+        self._holds.append(hold)
 
     def _check_idle(self) -> None:
         """Raise ``CommandError`` unless a command may begin an operation or a hold now."""
@@ -207,13 +216,13 @@ class Home:
 
     def positions_in_use(self) -> set[Position]:
         """Return the snapshots that a start, a restore or a backup is using."""
-        running = (each for each in (self.snapshot_restore, *self.holds) if each is not None and not each.is_over)
+        running = (each for each in (self.snapshot_restore, *self._holds) if each is not None and not each.is_over)
         return set(filter(None, (self._group.saved.start_from, *(each.position for each in running))))
 
     def begin_shutdown(self) -> None:
         """Cancel the current operation, or wait for it if it is committed, and then hand over."""
         self.cancel_operations(SHUTTING_DOWN)
-        self.shutdown = Shutdown(self._group, self.holds)
+        self.shutdown = Shutdown(self._group, self.add_hold)
         self._operations.append(self.shutdown)
 
     def interrupt_with(self, operation: HomeOperation) -> None:
@@ -226,7 +235,7 @@ class Home:
             operation.cancel(reason)
         self.resignation.forget_fault()
         self.versions.end_holds()
-        for hold in self.holds:
+        for hold in self._holds:
             if not hold.is_over and (hold.position is None or isinstance(hold, Flush)):
                 hold.end(reason)
 
@@ -247,30 +256,33 @@ class Home:
 
     # Steps
 
-    def advance(self, *, is_candidate: bool) -> None:
+    def advance(self, *, is_candidate: bool, may_export: bool) -> None:
         """Do what is due. A candidate keeps its record unchanged, because the votes refer to it."""
         self._operations = [each for each in self._operations if not each.is_over or each is self.shutdown]
-        group, move = self._group, self.move if self.operation is self.move else None
-        group.only_puller = move.target if move and move.stops_services else ""
-        group.scrubs_asked = {move.target: move.scrub_number} if move and not move.stops_services else {}
+        group = self._group
+        if isinstance(move := self.operation, Move):
+            group.outbox.note_move(move.target, move.scrub_number, stops_services=move.stops_services)
+        else:
+            group.outbox.note_no_move()
         self._schedule.advance()
         self._flush_last_writes()
         if not is_candidate:
             self.resignation.advance()
         if not group.voter.is_home:
-            return
+            return  # The resignation has just handed over.
         self._keep_lease(is_candidate=is_candidate)
         if group.store.has_live_data and not self.reason_to_stop():
-            self.versions.advance(self.holds)
+            self.versions.advance(self.add_hold)
         else:
             self.versions.end_holds()
+        # An outdated document could hide a newer home or spec, so the record and the data wait for the other members.
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
                 self._keep_record()
             if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
-                self._keep_data()
+                self._keep_data(may_export=may_export)
         elif group.state_failure and self._is_term_stored() and not is_candidate and not self.awaited_owners:
-            self._take_due_snapshot()
+            self._take_due_snapshot()  # The services keep writing while the agent's own disk fails.
         if group.voter.is_home:
             self._announce()
             self._check_store()
@@ -285,18 +297,18 @@ class Home:
         group, lease, spec = self._group, self._lease, self._group.spec
         is_alone = group.record.all_voters == {group.here.node}
         is_wanted = spec is not None and spec.mode is Partition.FAILOVER
-        if is_wanted and not group.saved.is_fenced:
-            lease.begin()
-            group.save(replace(group.saved, is_fenced=True))
-        if group.is_resigning and not is_alone:
-            lease.postpone_elections()
+        if is_wanted:
+            lease.require()
+        if self.resignation.is_sending and not is_alone:
+            lease.postpone_elections()  # A takeover now would lose the writes that are being sent.
         if self.resignation.needs_fence:
             lease.cut_off()
         elif not group.saved.is_fenced:
             lease.remove_leftover()
         elif is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
-            lease.remove()
+            lease.remove()  # No other node can win an election, even if this agent restarts.
         elif not self.data_failure() and not group.here.is_expelled and not self._is_store_overdue():
+            # A home that cannot serve lets its lease end, so that a holder can take over.
             lease.renew(lambda: None if is_candidate else self._raise_minimum(), self._may_begin_renewal)
 
     def _may_begin_renewal(self) -> bool:
@@ -328,11 +340,11 @@ class Home:
         self.recruiting.advance(leased, self._target)
         publish(group, self.recruiting.witness)
 
-    def _keep_data(self) -> None:
+    def _keep_data(self, *, may_export: bool) -> None:
         group, saved, operation = self._group, self._group.saved, self.operation
         if self._is_exporting():
             self.cancel_operations("the service is no longer replicated")
-            if not self.export_conflict and self.may_export:
+            if not self.export_conflict and may_export:
                 self._export()
         elif saved.stage is Stage.IMPORTING:
             if group.spec is not None and group.has_stopped():
@@ -344,7 +356,7 @@ class Home:
         elif isinstance(operation, Restore):
             operation.advance()
         elif not group.store.has_live_data:
-            if not self.resignation.is_running and (operation or self.holds):
+            if not self.resignation.is_running and (operation or self._holds):
                 self.end_operations(DATA_MISSING)
         else:
             if isinstance(operation, Move | Shutdown):  # A resignation must also advance while the disk fails.
@@ -357,7 +369,7 @@ class Home:
         self._schedule.note_replaced()
         source = group.store.find(group.saved.start_from)
         versions = () if source is None else source.versions or ()
-        group.save(replace(group.saved, stage=Stage.READY, start_from=None, versions=versions))
+        group.save(stages.note_prepared(group.saved, versions))
         if self.snapshot_restore is not None and self.snapshot_restore.phase is Phase.COMMITTED:
             self.snapshot_restore.succeed()
 
@@ -367,14 +379,14 @@ class Home:
         """Begin to copy all writes so far to a holder."""
         now = self._group.now
         flush = Flush(began_at=now, patience_s=patience_s, possible_at=now)
-        self.holds.append(flush)
+        self.add_hold(flush)
         self._group.wake(now)
         return flush
 
     def check_holds(self) -> None:
         """Drop the holds that have ended, and report the flushes that have failed."""
         group = self._group
-        for flush in (hold for hold in self.holds if isinstance(hold, Flush)):
+        for flush in (hold for hold in self._holds if isinstance(hold, Flush)):
             if not flush.is_over and group.voter.is_home:
                 flush.check(group)
             elif not flush.is_over:
@@ -383,7 +395,7 @@ class Home:
                 group.wake(group.now)
             if flush.error and group.voter.is_home:
                 group.tell(f"cannot copy the latest writes: {flush.error}")
-        self.holds[:] = [hold for hold in self.holds if not hold.is_over]
+        self._holds = [hold for hold in self._holds if not hold.is_over]
 
     def _flush_last_writes(self) -> None:
         """Flush when a failure has stopped or frozen the writers."""
@@ -403,12 +415,12 @@ class Home:
 
     def _take_due_snapshot(self) -> None:
         group, spec, contents = self._group, self._group.spec, self._group.store.contents
-        waiting = [hold for hold in self.holds if hold.position is None and not hold.is_over]
+        waiting = [hold for hold in self._holds if hold.position is None and not hold.is_over]
         if spec is None or contents is None:
             return
         if final := next(filter(None, (each.final for each in self._handovers if each.stops_services)), None):
             for hold in waiting:  # Another snapshot would have the same writes, and would have to be sent too.
-                hold.position = final
+                hold.note_taken(final, group.now)
             return
         if waiting and (error := group.store.errors.get(TakeSnapshot)):
             for hold in waiting:
@@ -426,7 +438,7 @@ class Home:
             self._announced_at = -math.inf
             self._schedule.note_taken(position, began_at)
             for hold in holds:
-                hold.position, hold.taken_at = position, group.now
+                hold.note_taken(position, group.now)
 
         group.take_snapshot(group.record.term, taken, is_routine=not holds and not self.is_operating)
 
@@ -473,8 +485,7 @@ class Home:
 
         def end() -> None:
             if group.voter.is_home:
-                voter = step_down(revise(group.voter, replace(group.record, is_ended=True)))
-                group.save(replace(group.saved, voter=voter, stage=Stage.RELEASED))
+                group.save(stages.note_exported(group.saved))
                 publish(group)
                 group.tell("the data is no longer replicated")
 

@@ -8,6 +8,7 @@ writes of that term, and ``STALLED`` while it cannot copy them.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import run_id
@@ -53,9 +54,10 @@ class _Request:
 class JobResults:
     """Asks about this node's jobs, and answers for all jobs while this node is the home."""
 
-    def __init__(self, group: Participant, home: Home) -> None:
+    def __init__(self, group: Participant, home: Home, has_writes_of: Callable[[Term], bool]) -> None:
         self._group = group
         self._home = home
+        self._has_writes_of = has_writes_of
         self._requests: dict[str, _Request] = {}
         self._flushes: dict[tuple[NodeId, int], tuple[Flush, float]] = {}
         """The flush for each request, and when the request was last repeated."""
@@ -154,7 +156,7 @@ class JobResults:
         group = self._group
         if not self._is_serving():
             return
-        if since != group.record.term and since not in group.continued_terms:
+        if not self._has_writes_of(since):
             self._answer(node, number, Kind.LOST)
             return
         if not group.record.holders:

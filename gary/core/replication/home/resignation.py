@@ -11,6 +11,7 @@ the group, unless a holder may have taken over.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
@@ -28,7 +29,7 @@ from gary.core.replication.home.handover import (
 )
 from gary.core.replication.home.successors import ranked_holders
 from gary.core.replication.lease import Lease
-from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
+from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId
 from gary.spec import Partition
@@ -51,12 +52,12 @@ NOT_REPLACEABLE = "no holder can take over until the home can stop the service"
 class ResigningHome(Protocol):
     """The part of ``Home`` that a resignation uses."""
 
-    holds: list[SnapshotHold]
-
     @property
     def is_operating(self) -> bool: ...
 
     def data_failure(self) -> str: ...
+
+    def add_hold(self, hold: SnapshotHold) -> None: ...
 
     def cancel_operations(self, reason: str) -> None: ...
 
@@ -66,8 +67,11 @@ class ResigningHome(Protocol):
 class Resignation:
     """Decides whether and when the home resigns. ``waiting``: why it keeps the group although it has a fault."""
 
-    def __init__(self, group: Participant, lease: Lease, home: ResigningHome) -> None:
+    def __init__(
+        self, group: Participant, lease: Lease, home: ResigningHome, all_on_node: Callable[[], Iterable[Resignation]]
+    ) -> None:
         self.waiting = ""
+        self._all_on_node = all_on_node
         self._group = group
         self._lease = lease
         self._home = home
@@ -80,6 +84,11 @@ class Resignation:
     @property
     def is_running(self) -> bool:
         return self._attempt is not None
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether an attempt is still bringing the last writes to a holder."""
+        return self._attempt is not None and self._attempt.phase is not Phase.COMMITTED
 
     @property
     def needs_fence(self) -> bool:
@@ -102,7 +111,7 @@ class Resignation:
             self._consider()
         if self._attempt is not None:
             self._attempt.advance()
-        if group.intent is not Intent.STAYS and group.is_due(self._asked_at + RENEW_S):
+        if group.outbox.intent is not Intent.STAYS and group.is_due(self._asked_at + RENEW_S):
             self.announce()
 
     def announce(self) -> None:
@@ -115,7 +124,8 @@ class Resignation:
     def forget_fault(self) -> None:
         """Begin the wait again, unless an attempt is running."""
         if self._attempt is None:
-            self._faulty_since, self.waiting, self._group.intent = None, "", Intent.STAYS
+            self._faulty_since, self.waiting = None, ""
+            self._group.outbox.note_intent(Intent.STAYS)
 
     def note_ended(self, attempt: _Attempt) -> None:
         group, cause = self._group, attempt.cause.reason
@@ -124,7 +134,7 @@ class Resignation:
         if not attempt.has_engine_returned:
             self._pauses[cause] = pause_s, group.now + pause_s
         self._ended_at = group.now
-        self._attempt, group.is_resigning = None, False
+        self._attempt = None
         self.forget_fault()
         self.waiting = attempt.error
 
@@ -157,31 +167,51 @@ class Resignation:
         return not (self._group.host_obstacle() or self._home.data_failure())
 
     def _consider(self) -> None:
-        group, home, cause = self._group, self._home, self.fault()
+        """Begin an attempt if this host has a fault, the fault has lasted, and nothing else must go first."""
+        group, cause = self._group, self.fault()
+        # The checks do not find every fault. Services that keep failing to start may work on another host.
         if is_start_failure := cause.grade < Grade.FAULTY:
             cause = Fitness(Grade.UNABLE, group.starts.cause())
         if not cause.reason:
             self.forget_fault()
             return
         if self._faulty_since is None:
-            self._faulty_since, group.intent = group.now, Intent.MAY_RESIGN
-        is_urgent = self._is_losing_lease()
-        is_down = self.can_hand_over() and not (is_start_failure or group.is_running())
-        notice_s = NOTICE_S / 2 if is_down else NOTICE_S
-        if self.is_engine_at_fault() and group.is_running() and not group.here.engines.exited(group.deployment.id):
-            notice_s = ENGINE_FAILOVER_S  # The engine may be restarting with live-restore.
+            self._faulty_since = group.now
+            group.outbox.note_intent(Intent.MAY_RESIGN)  # The holders check whether they have the same fault.
         # The last attempt has postponed elections, so the voters get time for one before the next.
         rested_at = self._ended_at + PAUSE.first_s
-        not_before = max(rested_at, self._pauses.get(cause.reason, (0.0, -math.inf))[1])
-        due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + notice_s, not_before)
+        if self._is_losing_lease():
+            # Waiting would lose the last writes. The holders get only the time to report their fitness.
+            is_due = group.is_due(self._faulty_since + RENEW_S) and group.now >= rested_at
+        else:
+            # An attempt stops the services, so a cause that keeps returning is acted on less and less often.
+            _, paused_until = self._pauses.get(cause.reason, (0.0, -math.inf))
+            noticed_at = self._faulty_since + self._notice_s(is_start_failure=is_start_failure)
+            is_due = group.is_due(max(noticed_at, rested_at, paused_until)) and not self._is_node_busy()
         # An operation or an exit that can still reach its end goes first.
-        is_busy = (home.is_operating or group.is_exiting) and self.can_hand_over()
-        if not group.is_due(due_at) or is_busy or (is_urgent and group.now < rested_at):
-            return
-        if not is_urgent and sum(each.is_resigning for each in group.all_groups()) >= AT_ONCE_MAX:
-            return
-        is_serving = group.is_running() and not (is_start_failure or is_urgent or home.data_failure())
-        attempt = _Attempt(self, group, self._lease, home.holds, cause, is_serving, is_start_failure)
+        is_home_busy = (self._home.is_operating or group.is_exiting) and self.can_hand_over()
+        if is_due and not is_home_busy:
+            self._begin(cause, is_start_failure=is_start_failure)
+
+    def _notice_s(self, *, is_start_failure: bool) -> float:
+        """Return how long the fault must last. The more a needless attempt would cost, the longer that is."""
+        group = self._group
+        if self.is_engine_at_fault() and group.is_running() and not group.here.engines.exited(group.deployment.id):
+            return ENGINE_FAILOVER_S  # The engine may be restarting with live-restore, while the services work.
+        if self.can_hand_over() and not is_start_failure and not group.is_running():
+            return NOTICE_S / 2  # The services are down anyway, and a handover loses nothing.
+        return NOTICE_S
+
+    def _is_node_busy(self) -> bool:
+        """A fault hits all groups of a host. If all sent their data at once, each would be stopped for longer."""
+        return sum(each.is_sending for each in self._all_on_node()) >= AT_ONCE_MAX
+
+    def _begin(self, cause: Fitness, *, is_start_failure: bool) -> None:
+        """Begin an attempt, unless it could only stop the services without another host continuing them."""
+        group, home = self._group, self._home
+        # A running container is of no use if it keeps failing, is about to be fenced, or cannot write.
+        is_serving = group.is_running() and not (is_start_failure or self._is_losing_lease() or home.data_failure())
+        attempt = _Attempt(self, group, self._lease, home.add_hold, cause, is_serving, is_start_failure)
         if not attempt.successors():
             self.waiting = NO_BETTER_HOLDER
         elif not (self.can_hand_over() or attempt.can_be_replaced()):
@@ -190,8 +220,8 @@ class Resignation:
             if home.is_operating and not group.is_exiting:  # A shutdown continues if the attempt fails.
                 home.cancel_operations(cause.reason)
             home.interrupt_with(attempt)
-            self._attempt, self.waiting, group.intent = attempt, "", Intent.MAY_RESIGN
-            group.is_resigning = True
+            self._attempt, self.waiting = attempt, ""
+            group.outbox.note_intent(Intent.MAY_RESIGN)  # Cancelling the operations has reset it.
             group.tell(f"passing the service on to another host: {cause.reason}")
 
     def _is_losing_lease(self) -> bool:
@@ -212,13 +242,13 @@ class _Attempt(Handover):
         resignation: Resignation,
         group: Participant,
         lease: Lease,
-        holds: list[SnapshotHold],
+        add_hold: AddHold,
         cause: Fitness,
         was_serving: bool,
         is_start_failure: bool,
     ) -> None:
         when_down = RESIGN_AFTER_FAILED_START if is_start_failure else RESIGN_WHILE_DOWN
-        super().__init__(group, holds, RESIGN_WHILE_SERVING if was_serving else when_down)
+        super().__init__(group, add_hold, RESIGN_WHILE_SERVING if was_serving else when_down)
         self.cause = cause
         self.needs_fence = False
         self._resignation = resignation
@@ -331,7 +361,7 @@ class _Attempt(Handover):
             return
         self.phase, self._resigned_at = Phase.COMMITTED, group.now
         self.needs_fence |= self._lease.covers_all or group.saved.is_fenced
-        group.intent, group.is_resigning = Intent.HAS_RESIGNED, False
+        group.outbox.note_intent(Intent.HAS_RESIGNED)
         self._resignation.announce()
 
     def _give_up(self, error: str) -> None:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable
-from dataclasses import replace
 
 from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE
+from gary.core.failover import stages
 from gary.core.failover.protocol import Position
-from gary.core.failover.records import Stage
 from gary.core.io.snapshot_requests import ImportData, PullSnapshot, TakeSnapshot
 from gary.core.replication.operations import HomeOperation, Phase
 from gary.core.replication.participant import Participant
@@ -50,7 +49,7 @@ class Restore(HomeOperation):
 
 
 class SnapshotRestore(Restore):
-    """Goes back to the snapshot at ``position``, which is on ``source``. The scrubs set ``is_verified``.
+    """Goes back to the snapshot at ``position``, which is on ``source``. The scrubs call ``note_verified``.
 
     It commits by storing ``Stage.STARTING``. The home carries that out even after a restart, and calls ``succeed``.
     """
@@ -72,6 +71,9 @@ class SnapshotRestore(Restore):
         record, first = self._group.record, self._first_after
         is_continued = first is not None and is_in_lineage(record, first)
         return (record.successor or record.home) if is_continued else self._group.here.node
+
+    def note_verified(self) -> None:
+        self.is_verified = True
 
     def succeed(self) -> None:
         if not self.is_over:
@@ -111,7 +113,7 @@ class SnapshotRestore(Restore):
 
     def _commit(self) -> None:
         self.phase, self.step = Phase.COMMITTED, "replacing the data"
-        self._group.save(replace(self._group.saved, stage=Stage.STARTING, start_from=self.position))
+        self._group.save(stages.start_from(self._group.saved, self.position, self._group.saved.sources))
 
 
 class RestoredImport(Restore):
@@ -138,7 +140,7 @@ class RestoredImport(Restore):
 
         def imported() -> None:
             self._replaced()
-            group.save(replace(group.saved, versions=()))
+            group.save(stages.note_prepared(group.saved, versions=()))
             self.end()
 
         if group.store.is_ready_for(ImportData):

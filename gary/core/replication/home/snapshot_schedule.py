@@ -10,12 +10,12 @@ writes and traffic, and decides when the next round may begin. The wait for a ho
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 
 from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.failover.records import Stage, name_of
 from gary.core.io.snapshot_requests import WatchStore
 from gary.core.replication.participant import Participant
-from gary.core.replication.store.local_store import Watch
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
 
@@ -54,10 +54,17 @@ class Budget:
 
 
 class SnapshotSchedule:
-    """``is_starting``: the agent has not found out yet whether the snapshot from before its start is current."""
+    """``is_starting``: the agent has not found out yet whether the snapshot from before its start is current.
 
-    def __init__(self, group: Participant, transfers: Transfers) -> None:
+    ``all_schedules()``: those of all groups on this node, which share one budget.
+    """
+
+    def __init__(
+        self, group: Participant, transfers: Transfers, all_schedules: Callable[[], Iterable[SnapshotSchedule]]
+    ) -> None:
         self.is_starting = True
+        self._all_schedules = all_schedules
+        self._busy_until = -math.inf
         self._transfers = transfers
         self._group = group
         self._current_at: dict[Position, float] = {}
@@ -128,8 +135,8 @@ class SnapshotSchedule:
         group, store, ends_at = self._group, self._group.store, self._group.now + duration_s
 
         def answered(has_changed: bool) -> None:
-            store.note_current(position, store.current_s(position))
-            store.watched, self.is_starting = None, False
+            store.end_watch(position)
+            self.is_starting = False
             if position == store.newest and has_changed:
                 self._changed_since = position
             elif position == store.newest and position != self._changed_since:
@@ -137,7 +144,7 @@ class SnapshotSchedule:
                 store.note_current(position, ends_at + group.here.clock.wall_offset_s)
             group.wake(group.now)
 
-        store.watched = Watch(position, group.now, ends_at)
+        store.begin_watch(position, ends_at)
         # The snapshot that follows a failure reports its cause.
         request = WatchStore(group.saved.store, name_of(position), duration_s)
         group.here.questions.ask(request, answered, lambda _: answered(True))
@@ -147,10 +154,10 @@ class SnapshotSchedule:
         if having := [n for n in group.record.holders if (report := group.report_of(n)) and report.newest == newest]:
             asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
             round_s = self._taking_s + group.now - asked_at
-            busy = sum(other is not group and other.busy_until > group.now for other in group.all_groups())
+            busy = sum(other is not self and other._busy_until > group.now for other in self._all_schedules())
             latest_at = self._began_at + settings.every_s
             self._rested_at = self._budget.spend(self._began_at, round_s, self._changed_bytes, 1 + busy, latest_at)
-            group.busy_until = self._rested_at + INTERVAL_S_MIN
+            self._busy_until = self._rested_at + INTERVAL_S_MIN
 
     def _read_times(self) -> None:
         """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.

@@ -17,7 +17,7 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Stage
 from gary.core.io.snapshot_requests import TakeSnapshot
-from gary.core.replication.operations import SnapshotHold
+from gary.core.replication.operations import AddHold, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage
 from gary.identity import Slot, service_of
@@ -73,8 +73,8 @@ class Versions:
             return "waiting for its rollback, because its data is from the earlier version"
         return "taking a snapshot before the update"
 
-    def advance(self, holds: list[SnapshotHold]) -> None:
-        """Add a hold to the home's ``holds`` for each snapshot that is due. The services must be allowed to run."""
+    def advance(self, add_hold: AddHold) -> None:
+        """Add a hold for each snapshot that is due. The services must be allowed to run."""
         group, versions = self._group, dict(self._group.saved.versions)
         writers = () if group.spec is None or group.saved.stage is not Stage.READY else group.spec.writers
         earlier, self._holds = self._holds, {}
@@ -83,9 +83,8 @@ class Versions:
             if versions.get(slot) != version and self._is_proven(promise):
                 versions[slot] = version
             elif versions.get(slot) not in (None, version, wanted) and self._is_about_to_start(slot):
-                if slot not in earlier:
-                    holds.append(SnapshotHold(began_at=group.now))
-                hold = earlier.pop(slot, None) or holds[-1]
+                if (hold := earlier.pop(slot, None)) is None:
+                    add_hold(hold := SnapshotHold(began_at=group.now))
                 if self._may_continue(slot, hold):
                     versions = {each: v for each, v in versions.items() if not self._is_ended_by(slot, each, v)}
                     hold.end()

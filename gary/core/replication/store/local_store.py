@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io.io_requests import IoRequest
-from gary.core.io.snapshot_requests import ImportData, OpenStore
+from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
 from gary.data.snapshots import LIVE, Store, StoreContents
@@ -35,7 +36,7 @@ class LocalStore:
     """``contents`` is None until the store is open. ``errors``: why each kind of request failed the last time.
 
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
-    ``record`` returns the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
+    ``record`` returns the node's record.
     ``size_bytes``: that of the last ``open``. ``running``: the kind of the request in progress.
     ``may_have_imported``: an import is running or has failed, so there may be live data that ``contents`` lacks.
     """
@@ -51,7 +52,7 @@ class LocalStore:
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
         self.running: type | None = None
-        self.accepts_damage = self.may_have_imported = False
+        self._accepts_damage = self.may_have_imported = False
         self.size_bytes = 0
         self.watched: Watch | None = None
         self.load = DiskLoad()
@@ -73,12 +74,21 @@ class LocalStore:
         One from before the group last began does not count either: it may be very old, or of other volumes.
         A damaged one counts only beside live data: the holders need its changes, which are verified as they are sent.
         """
-        record, is_any = self._record(), self.has_live_data or self.accepts_damage
+        record, is_any = self._record(), self.has_live_data or self._accepts_damage
         positions = (s.position for s in reversed(self.snapshots) if is_any or not self.is_damaged(s.position))
         return next(
             (each for each in positions if first_term(record) <= each.term <= record.term or record.term == NO_TERM),
             None,
         )
+
+    @contextmanager
+    def accepting_damage(self) -> Iterator[None]:
+        """Let damaged snapshots count as the ``newest``, while an operator forces a start from one."""
+        self._accepts_damage = True
+        try:
+            yield
+        finally:
+            self._accepts_damage = False
 
     @property
     def damage(self) -> str:
@@ -116,6 +126,21 @@ class LocalStore:
     def note_current(self, position: Position | None, at_s: float) -> None:
         if position is not None and at_s > self._current_s.get(position, 0.0) and self.find(position):
             self._current_s[position] = at_s
+
+    def begin_watch(self, position: Position, ends_at: float) -> None:
+        self.watched = Watch(position, self._node.clock.now, ends_at)
+
+    def end_watch(self, position: Position) -> None:
+        """Remember for how long the watch has shown the snapshot to be current."""
+        self.note_current(position, self.current_s(position))
+        self.watched = None
+
+    def begin_pull(self) -> None:
+        """Keep other requests away from the request for a ticket onwards, because it names the snapshots here."""
+        self.running = PullSnapshot
+
+    def end_pull(self) -> None:
+        self.running = None
 
     def is_ready_for(self, kind: type) -> bool:
         retry_at, _ = self._retries.get(kind, (0.0, 0.0))

@@ -1,9 +1,10 @@
-"""Visit every state that a few nodes can reach with the functions of ``gary.core.failover.protocol``.
+"""Visit every state that a few nodes can reach with ``protocol`` and ``vote_wait`` of ``gary.core.failover``.
 
-The model adds only what those functions expect of their caller, the network and the kernel.
+The model adds only what those modules expect of their caller, the network and the kernel.
 
-- **Time** is an order. A home's timers end oldest first, at any moment. A voter's wait can end once every timer that
-  started before its last grant has ended. A longer wait only causes a refusal, which equals a lost message.
+- **Time** is an order. A home's timers end oldest first, at any moment. The real ``VoteWait`` decides which
+  timers a voter's wait outlasts: after a grant, a restart and every other message. The wait can end once those have
+  ended. A longer wait only causes a refusal, which equals a lost message.
 - **Requests** can be lost or repeated. With ``has_late_messages``, every record and every request ever sent can arrive
   at any later time.
 - **Replies** are counted at once, and the node acts on them at any later time or never. That covers late and lost ones.
@@ -20,8 +21,9 @@ from itertools import combinations
 from types import ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from gary.core.failover import protocol
+from gary.core.failover import protocol, vote_wait
 from gary.core.failover.protocol import Election, Position, Record, Term, Voter
+from tests.gary.core.replication.model_waits import Waits
 
 
 class ViolationError(AssertionError):
@@ -127,9 +129,10 @@ def _require(condition: bool, invariant: str) -> None:
 
 
 class Explorer:
-    """A breadth-first search of ``model``. ``rules``: the protocol's module, or a mutation of it."""
+    """A breadth-first search of ``model``. ``rules`` and ``waits``: the real modules, or mutations of them."""
 
-    def __init__(self, model: Model, rules: ModuleType = protocol) -> None:
+    def __init__(self, model: Model, rules: ModuleType = protocol, waits: ModuleType = vote_wait) -> None:
+        self._waits = Waits(waits)
         self._model = model
         self._rules = SimpleNamespace(
             **{name: cache(each) if isfunction(each) else each for name, each in vars(rules).items()}
@@ -211,7 +214,9 @@ class Explorer:
             yield f"{name} hears from {sender}", heard._replace(unaware=unaware)
 
     def _restart(self, state: State, index: int) -> State:
-        """The kernel keeps the active timer. The new wait outlasts the earlier one, so ``waiting`` stays true."""
+        """The kernel keeps the active timer. The agent forgets its wait, and begins a new one."""
+        if not self._waits.begins_at_start(state.nodes[index].voter):
+            state = self._end_wait(state, index)
         node = state.nodes[index]
         active = tuple(timer for timer in node.timers if timer.record is None)
         if active == node.timers and not node.leased and not node.election:
@@ -241,7 +246,10 @@ class Explorer:
         if self._model.budget.lone_heals and self._overrules(state, index, record):
             voter = self._rules.force(known, record.term.force + 1, self._ancestors(state.nodes[index]))
             return self._become_home(state, index, voter)
-        return state if known.record is record else self._store(state, index, self._rules.learn(known, record))
+        learned = known if known.record is record else self._rules.learn(known, record)
+        if not self._has_waited(state, index) and not self._waits.survives(known, learned, record):
+            state = self._end_wait(state, index)
+        return self._store(state, index, learned)
 
     def _overrules(self, state: State, index: int, rival: Record) -> bool:
         node, bases = state.nodes[index], dict(state.lone)
@@ -301,7 +309,9 @@ class Explorer:
         voter = self._rules.grant(state.nodes[index].voter, record.term)
         if voter is None:
             return state, False
-        for home, node in enumerate(state.nodes):
+        # A home sends itself no request, and so begins no wait. Its live data keeps it from voting.
+        is_waiting = name != record.home and self._waits.begins_with_request(voter, record)
+        for home, node in enumerate(state.nodes) if is_waiting else ():
             if any(name not in timer.waiting for timer in node.timers):
                 timers = tuple(Timer(each.record, each.grants, each.waiting | {name}) for each in node.timers)
                 state = state.update(home, timers=timers)
@@ -330,6 +340,12 @@ class Explorer:
         )
         minimum = Position(record.term, record.minimum)
         return state._replace(minimum=max(state.minimum, minimum)) if self._model.has_data else state
+
+    def _end_wait(self, state: State, index: int) -> State:
+        for home, node in enumerate(state.nodes):
+            timers = (timer._replace(waiting=timer.waiting - {self._names[index]}) for timer in node.timers)
+            state = state.update(home, timers=tuple(timers))
+        return state
 
     def _has_waited(self, state: State, index: int) -> bool:
         return not any(self._names[index] in timer.waiting for node in state.nodes for timer in node.timers)

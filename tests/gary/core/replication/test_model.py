@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gary.core.failover import protocol
+from gary.core.failover import protocol, vote_wait
 from tests.gary.core.replication import model
 from tests.gary.core.replication.model import Budget, Model
 
@@ -41,25 +41,25 @@ HOLDER_AND_SHRINKING = Model(Budget(elections=1, changes=1), nodes="ABCD", holde
 HOLDER_OF_ONE_VOTER = Model(Budget(elections=2), nodes="AB", voters="A", holders="B")
 
 MODELS = {
-    "leases": (LEASES, 1169),
-    "late messages": (LATE, 805),
-    "a handover": (HANDOVER, 15438),
-    "a handover with late messages": (LATE_HANDOVER, 3523),
-    "two elections": (TWO_ELECTIONS, 9494),
+    "leases": (LEASES, 983),
+    "late messages": (LATE, 795),
+    "a handover": (HANDOVER, 12186),
+    "a handover with late messages": (LATE_HANDOVER, 3505),
+    "two elections": (TWO_ELECTIONS, 9212),
     "copies": (COPIES, 13840),
-    "a fourth node": (FOURTH_NODE, 22261),
-    "growth": (GROWTH, 3240),
-    "shrinking": (SHRINKING, 3834),
-    "shrinking and a handover": (SHRINKING_AND_HANDOVER, 10076),
+    "a fourth node": (FOURTH_NODE, 21370),
+    "growth": (GROWTH, 3228),
+    "shrinking": (SHRINKING, 3610),
+    "shrinking and a handover": (SHRINKING_AND_HANDOVER, 9724),
     "one voter": (ONE_VOTER, 2284),
-    "force and an election": (FORCE_AND_ELECTION, 9445),
-    "two forces": (TWO_FORCES, 4774),
-    "shutdowns": (SHUTDOWNS, 3712),
+    "force and an election": (FORCE_AND_ELECTION, 8075),
+    "two forces": (TWO_FORCES, 4344),
+    "shutdowns": (SHUTDOWNS, 3616),
     "shutdowns and a handover": (SHUTDOWNS_AND_HANDOVER, 5964),
-    "lone heals": (LONE_HEALS, 11226),
-    "a lone heal and a force": (LONE_HEAL_AND_FORCE, 21933),
-    "four voters": (FOUR, 1488),
-    "from four voters to three": (FOUR_TO_THREE, 33346),
+    "lone heals": (LONE_HEALS, 9962),
+    "a lone heal and a force": (LONE_HEAL_AND_FORCE, 19265),
+    "four voters": (FOUR, 1404),
+    "from four voters to three": (FOUR_TO_THREE, 31158),
     "from four voters to one": (FOUR_TO_ONE, 36792),
     "five voters": (FIVE, 7032),
     "from five voters to four": (FIVE_TO_FOUR, 26157),
@@ -102,6 +102,26 @@ class Mutation(NamedTuple):
     module: ModuleType = protocol
 
 
+WAIT_MUTATIONS = {
+    name: Mutation(old, new, LEASES, TWO_HOMES, vote_wait)
+    for name, (old, new) in {
+        "a request for a lease begins no wait": ("self.ends_at = self.leases_end_at =", "self.leases_end_at ="),
+        "a promotion ignores the last request": ("self.ends_at = self.leases_end_at =", "self.ends_at ="),
+        "a restart ends the wait": ("if has_booted else WAIT_S", "if has_booted else 0"),
+        "a boot ends the wait": ("BOOT_WAIT_S if", "0 if"),
+        "a promotion ignores a restart": (
+            "self.leases_end_at = now + WAIT_S\n        # ",
+            "self.leases_end_at = now  # ",
+        ),
+        "an election does not wait": ("is_due(self.ends_at) and ", ""),
+        "a promotion does not wait": (" and is_due(self.leases_end_at)", ""),
+        "a short wait replaces a longer one": ("max(self.ends_at, until)", "until"),
+        "a query from any home ends the wait": (" and len(after.record.all_voters) == 1", ""),
+    }.items()
+}
+"""The waits that prevent two homes. ``tests/simulations/test_vote_waits.py`` removes the others."""
+QUICK_MUTATIONS |= WAIT_MUTATIONS.keys()
+
 MUTATIONS = {
     "a voter grants to an old term": Mutation("None if voter.term > term else ", "", LEASES, TWO_HOMES),
     "a vote is not stored": Mutation("return replace(voter, term=election.term)", "return voter", LEASES, STUCK),
@@ -127,16 +147,7 @@ MUTATIONS = {
         TWO_HOMES,
         model,
     ),
-    "a restart ends the wait": Mutation(
-        "        node = state.nodes[index]\n        active = ",
-        "        for home, each in enumerate(state.nodes):\n"
-        "            timers = (timer._replace(waiting=timer.waiting - {self._names[index]}) for timer in each.timers)\n"
-        "            state = state.update(home, timers=tuple(timers))\n"
-        "        node = state.nodes[index]\n        active = ",
-        LEASES,
-        TWO_HOMES,
-        model,
-    ),
+    **WAIT_MUTATIONS,
     "a timer starts when it is activated": Mutation(
         "Timer(None, waiting=waiting)", "Timer(None)", LEASES, TWO_HOMES, model
     ),
@@ -218,8 +229,8 @@ def explore_mutation(mutation: Mutation) -> int:
     source = inspect.getsource(mutation.module)
     mutant = ModuleType(mutation.module.__name__)
     exec(source.replace(mutation.old, mutation.new), vars(mutant))
-    explorer = mutant.Explorer(mutation.bounds) if mutation.module is model else model.Explorer(mutation.bounds, mutant)
-    return int(explorer.explore())
+    modules = {each: mutant if each is mutation.module else each for each in (model, protocol, vote_wait)}
+    return int(modules[model].Explorer(mutation.bounds, modules[protocol], modules[vote_wait]).explore())
 
 
 @pytest.mark.parametrize("name", [_case(name, is_quick=name in QUICK_MODELS) for name in MODELS])
@@ -236,6 +247,6 @@ def test_an_invariant_breaks_if(name: str) -> None:
 
 
 def test_each_mutation_matches_one_place() -> None:
-    sources = {module: inspect.getsource(module) for module in (protocol, model)}
+    sources = {module: inspect.getsource(module) for module in (protocol, vote_wait, model)}
 
     assert [name for name, each in MUTATIONS.items() if sources[each.module].count(each.old) != 1] == []

@@ -1,0 +1,114 @@
+"""The steps of a node that is not the group's home: clean up after being one, keep copies, and take over."""
+
+from __future__ import annotations
+
+import math
+
+from gary.core.deployments.data.replicated_groups import is_replicating
+from gary.core.failover import stages
+from gary.core.failover.protocol import RENEW_S, WAIT_S, Term
+from gary.core.failover.records import Intent, Kind, Stage
+from gary.core.io.snapshot_requests import DiscardLiveData, PullSnapshot
+from gary.core.replication.holder.candidacy import Candidacy
+from gary.core.replication.lease import Lease
+from gary.core.replication.participant import Participant
+from gary.core.replication.transfers import Transfers
+from gary.identity import NodeId
+
+
+class Holder:
+    """Acts while this node has no live data of any term, whether or not it is asked to keep copies."""
+
+    def __init__(self, group: Participant, lease: Lease, transfers: Transfers, candidacy: Candidacy) -> None:
+        self._group = group
+        self._lease = lease
+        self._transfers = transfers
+        self._candidacy = candidacy
+        self._started_at = group.now
+        self._reminded_at = self._asked_at = -math.inf
+        self._reported = ""
+
+    @property
+    def keeps_copies(self) -> bool:
+        """Whether this node needs copies. A home that has handed over does, because its successor may fail."""
+        group, record = self._group, self._group.record
+        is_listed = group.here.node in (*record.holders, record.home, record.successor) and not record.is_ended
+        return is_listed or self._candidacy.is_promoting
+
+    def may_be_needed(self) -> bool:
+        """Whether this node is a holder, and its home is down, is late for its lease, or wants to hand over."""
+        group, record = self._group, self._group.record
+        if group.here.node not in record.holders or record.is_ended:
+            return False
+        if group.home_intent is not Intent.STAYS or group.awaited_scrub or record.home not in group.here.cluster.alive:
+            return True
+        # One late renewal is common. Half of the wait still leaves time to check this host before an election.
+        is_late = group.here.node in record.all_voters and not group.has_recent_grant()
+        return is_late and group.is_due(group.wait.leases_end_at - WAIT_S / 2)
+
+    def advance(self, *, may_begin: bool) -> None:
+        self._clean_up()
+        self._copy()
+        self._remind_successor()
+        self._candidacy.end_if_released()
+        if not self._candidacy.is_founder():
+            self._candidacy.advance()
+        elif may_begin:
+            self._candidacy.found()
+
+    def _clean_up(self) -> None:
+        """Remove the fence and the live data of a former home."""
+        group, store, saved = self._group, self._group.store, self._group.saved
+        if not group.is_durable:
+            return  # A restarted agent could still be the home, and would need both.
+        if saved.is_fenced:
+            self._lease.remove()
+        is_unknown = store.has_live_data and group.has_stopped()
+        if saved.stage is Stage.RELEASED and store.contents is not None:
+            store.change(DiscardLiveData(saved.store), lambda: group.save(stages.note_discarded(group.saved)))
+        elif is_unknown and is_replicating(group.state, group.id) and not self._candidacy.is_founder():
+            # The agent has lost its record of this data, so the snapshot gets a term that no election uses.
+            term, reason = Term(0, group.here.node, 0, group.here.node), "data from before the agent's state was lost"
+            group.take_snapshot(term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
+
+    def _copy(self) -> None:
+        group, record = self._group, self._group.record
+        source = self._source()
+        report = group.report_of(source, since=group.now - WAIT_S)
+        # A copy of an earlier term is below the minimum, so it is not worth a transfer.
+        if self.keeps_copies and report is not None and report.newest is not None and report.newest.term == record.term:
+            if group.store.newest is None or group.store.newest < report.newest:
+                self._transfers.pull(source, report.newest)
+            else:
+                group.store.forget_failure(PullSnapshot)
+        elif report is not None and report.problem:
+            group.store.forget_failure(PullSnapshot)  # The source's disk has failed, and not this one.
+        # The home chooses holders and successors by this status, and may not ask again for a long time.
+        if (status := group.problem() or group.obstacle()) != self._reported and self.keeps_copies:
+            self._reported = status
+            group.send({record.home}, Kind.REPLY)
+
+    def _source(self) -> NodeId:
+        """Return the node to copy from: the home or, while that is up and is not heard from, another holder."""
+        group, record, spec = self._group, self._group.record, self._group.spec
+        if spec is None or record.home not in group.here.cluster.alive or not self.keeps_copies:
+            return record.home
+        # Even an idle home reports once in each interval. A longer silence means that the path to it is broken.
+        _, heard_at = group.reports.get(record.home, (None, self._started_at))
+        if self._transfers.is_resuming(record.home) or not group.is_due(heard_at + spec.settings.every_s + 4 * RENEW_S):
+            return record.home
+        others = [node for node in sorted(record.holders - {group.here.node}) if node in group.here.cluster.alive]
+        if group.is_due(self._asked_at + RENEW_S):
+            self._asked_at = group.now
+            group.send([*others, record.home], Kind.QUERY)
+            group.wake(group.now + RENEW_S)
+        copies = [(r.newest, node) for node in others if (r := group.report_of(node, group.now - WAIT_S)) and r.newest]
+        return max(copies)[1] if copies else record.home
+
+    def _remind_successor(self) -> None:
+        """Repeat the record of a handover, because nothing serves until the successor has heard of it."""
+        group, record = self._group, self._group.record
+        if record.home == group.here.node and record.successor and group.is_due(self._reminded_at + RENEW_S):
+            self._reminded_at = group.now
+            group.send({record.successor}, Kind.QUERY)
+            group.wake(group.now + RENEW_S)
