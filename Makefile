@@ -12,6 +12,7 @@ VENV := .venv
 DIST := dist
 KNOWN ?= 40
 FOR ?= 5m
+BROKEN_HOSTS_FOR ?= 1m
 STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
@@ -26,19 +27,18 @@ BOOTED = tests/installing --numprocesses 2 --dist loadfile $(ARGS)
 SOAK := $(addprefix soak-,properties simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
+PARTS := $(SOAK)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
 
 # How many examples Hypothesis tries, see tests/conftest.py.
 PROFILE := fast
-QUICK_TESTS = $(PYTEST) -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
-# pytest's exit code if none of the given tests is a quick one.
-NO_TESTS := 5
+QUICK_TESTS = -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test changed quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -58,11 +58,11 @@ demo: $(STAMP) ## Start five agents on this machine, kill one, and watch the rec
 	@$(BIN)/gary demo
 
 test: $(STAMP) ## Run the quick tests and one end-to-end test; needs no root and no Docker
-	$(QUICK_TESTS)
+	$(PYTEST) $(QUICK_TESTS)
 
-changed: lint ## Run lint, type checks and the quick tests of the packages that you have changed; use this while you work
-	@tests=$$($(BIN)/python -m tests.changed) && if [ -z "$$tests" ]; then echo "No changed package has tests."; \
-		else $(QUICK_TESTS) --quiet $$tests || [ $$? = $(NO_TESTS) ]; fi
+# The workers take one test at a time, which keeps the plugin's order.
+changed: $(STAMP) lint ## Run lint, type checks and the quick tests that your edits can affect; use this while you work
+	$(PYTEST) -p tests.changed.plugin --dist load --maxschedchunk 1 --exitfirst --quiet $(QUICK_TESTS)
 
 quick: lint test ## Run lint, type checks and all quick tests; use this before each commit
 
@@ -110,6 +110,9 @@ seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for 
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --replicated
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --addresses
 
+release-check: $(STAMP) ## Run what only `make soak` tests and a sample of the rest, or only PARTS; continues after an interruption
+	@$(BIN)/python -m tests.release_check $(PARTS)
+
 soak: ## Run all the parts below, which are too slow for CI; each takes at most 40 minutes
 	@$(MAKE) --keep-going --jobs=1 $(SOAK)
 
@@ -143,7 +146,7 @@ soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
 
 soak-seeds: ## Random faults with fixed and new seeds, also with replication and floating addresses
 	@$(MAKE) seeds
-	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh 1m --broken-hosts
+	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(BROKEN_HOSTS_FOR) --broken-hosts
 
 soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of file edits and host losses, in the parts soak-edits-1 to -4
 
@@ -166,7 +169,7 @@ soak-hosts: ## Failing hosts and image transfers on real engines
 	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)
 
 soak-chaos: ## Each fault of `make chaos` once, in a new random order
-	@$(MAKE) chaos ARGS="--clusters 2 --copy 50"
+	@$(MAKE) chaos ARGS="--clusters 2 --copy 50 $(addprefix --seed=,$(CHAOS_SEED))"
 
 soak-networks: ## Private networks, proxies and ssh on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_NETWORKS)

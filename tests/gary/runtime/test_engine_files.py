@@ -87,6 +87,7 @@ def test_each_blob_is_read_from_the_engines_files(engine: Engine, client: LocalC
 
 
 @pytest.mark.old_docker
+@pytest.mark.one_image_store
 @pytest.mark.skipif(DEFAULT.has_containerd_store, reason="needs the classic image store")
 @pytest.mark.parametrize("replaced", ["folder", "folder/file"])
 def test_a_link_in_a_layer_is_not_followed_to_the_hosts_files(
@@ -102,6 +103,7 @@ def test_a_link_in_a_layer_is_not_followed_to_the_hosts_files(
         read(client, [layer], layer)
 
 
+@pytest.mark.one_image_store
 @containerd_store
 def test_the_files_and_an_export_give_the_same_summary(engine: Engine, client: LocalClient) -> None:
     pulled = layers_saying("pulled", "compressed")
@@ -121,6 +123,7 @@ def test_the_files_and_an_export_give_the_same_summary(engine: Engine, client: L
     assert read(client, pulled, pulled[1], names[1]) == pulled[1]
 
 
+@pytest.mark.one_image_store
 @containerd_store
 def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_id(
     engine: Engine, client: LocalClient
@@ -137,6 +140,7 @@ def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_i
     assert engine.ask("GET", f"/images/{own_name(load(engine, 'web', layers))}/json")["Id"] == id
 
 
+@pytest.mark.one_image_store
 @containerd_store
 def test_nothing_is_loaded_if_the_base_layers_are_removed_meanwhile(engine: Engine, client: LocalClient) -> None:
     old, layers = load(engine, "web", layers_saying("base", "old")), layers_saying("base", "new")
