@@ -28,6 +28,24 @@ READS: Final = max(INTRODUCED_IN)
 """The newest format that this version of Gary can read."""
 PINS: Final = 2
 """The first format that supports pinned images, ``pull_policy`` and uploaded files."""
+FINAL_EXITS: Final = 2
+"""The first format that can record that a container has exited permanently."""
+HOMES: Final = 2
+"""The first format that records which node has a slot's data."""
+HISTORY: Final = 2
+"""The first format with a history of generations. Its readers pass on facts that they do not know."""
+NETWORKS: Final = 2
+"""The first format that supports private networks."""
+LATER_PARTS: Final = 2
+"""The first format that supports secrets, and the options that were added inside a service's original fields."""
+UNKNOWN_KEYS: Final = 2
+"""The first format whose readers preserve unknown keys. Only a newer Gary knows which format such keys really need."""
+FAILURE_LOGS: Final = 3
+"""Nodes that read this format save the output of failed containers."""
+PENDING_FORMAT: Final = 3
+"""The first format whose number is stored with a pending deploy."""
+NEW_DIRECTORIES: Final = 3
+"""The first format in which a deploy can create the missing directory of a bind mount."""
 BACKUPS: Final = 4
 """The first format that supports backups and restores."""
 REPLICATION: Final = 5
@@ -56,6 +74,18 @@ SECRET_TOKENS: Final = 7
 """Nodes that read this format replace the origin of an external secret when a key loses access to it."""
 NOTIFICATIONS: Final = 7
 """Nodes that read this format send notifications."""
+HOST_FAULTS: Final = 7
+"""Nodes that read this format know of the faults of hosts."""
+FLUSHES: Final = 7
+"""Homes that read this format answer a request for a flush."""
+LEAVING_VOTERS: Final = 7
+"""Homes that read this format replace a voter whose report has ``is_leaving``."""
+REPORT_BATCHES: Final = 7
+"""Nodes that read this format know ``GroupReports``."""
+RESIGNATIONS: Final = 7
+"""Holders that read this format report their faults, and know ``Intent``."""
+PATH_PROBES: Final = 7
+"""Nodes that read this format answer probes of traffic paths."""
 CONFINEMENT: Final = 8
 """The first format that marks the services which hosts must confine. Its readers allow applications their own
 directories, and erase removed receivers."""

@@ -13,12 +13,16 @@ from gary.formats import (
     FIRST,
     FLOATING_ADDRESSES,
     JOB_TIMEOUTS,
+    LATER_PARTS,
     NAMED_GROUPS,
+    NETWORKS,
+    NEW_DIRECTORIES,
     OFFLINE_FAILOVER,
     PROXIES,
     REPLICATION,
     SCHEDULES,
     STORE_SIZE,
+    UNKNOWN_KEYS,
 )
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
@@ -93,11 +97,6 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "approved_volumes": (CONFINEMENT, "approved_volumes"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
-NEW_DIRECTORIES_SINCE: Final = 3
-_NETWORKS_SINCE: Final = 2
-_PARTS_SINCE: Final = 2
-_UNREAD_IS_KEPT_SINCE: Final = 2
-"""The first format whose readers preserve unknown keys. Only a newer Gary knows which format such keys really need."""
 
 
 def needed_format(spec: Spec) -> int:
@@ -117,7 +116,7 @@ def within(spec: Spec, format: int) -> Spec:
     An example is ``pull_policy: missing``. Before format 3, absolute paths are never created. Before format 2, nothing
     is uploaded, so a relative bind mount becomes a plain host path.
     """
-    if format < NEW_DIRECTORIES_SINCE:
+    if format < NEW_DIRECTORIES:
         spec = replace(spec, new_directories=())
     if format >= _SINCE["pull_policy"][0]:
         return spec
@@ -158,20 +157,20 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
             yield REPLICATION, join(path, "x-gary.partition")
         if service.replicate is not None and service.replicate.size_bytes:
             yield STORE_SIZE, join(path, "x-gary.replicate.size")
-        yield from ((_PARTS_SINCE, join(path, key)) for key in _later_parts(service))
-        yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
+        yield from ((LATER_PARTS, join(path, key)) for key in _later_parts(service))
+        yield from ((UNKNOWN_KEYS, join(path, key)) for key, _ in service.unread)
     for group in replicated_groups(spec):
         if any(service.partition is Partition.FAILOVER for service in group):
             offline = (service for service in group if service.network_mode == "none" and not service.network_of)
             yield from ((OFFLINE_FAILOVER, f"services.{service.name}.network_mode") for service in offline)
     if spec.networks:
-        yield _NETWORKS_SINCE, "networks"
+        yield NETWORKS, "networks"
     if spec.new_directories:
-        yield NEW_DIRECTORIES_SINCE, "volumes"
+        yield NEW_DIRECTORIES, "volumes"
     if spec.backup is not None or spec.restore is not None:
         yield BACKUPS, "x-gary.backup"
     if spec.backup is not None and spec.backup.timezone != UTC_ZONE:
         yield SCHEDULES, "x-gary.backup.timezone"
     if spec.value is not None:
-        yield _PARTS_SINCE, "secrets"
-    yield from ((_UNREAD_IS_KEPT_SINCE, join("", key)) for key, _ in spec.unread)
+        yield LATER_PARTS, "secrets"
+    yield from ((UNKNOWN_KEYS, join("", key)) for key, _ in spec.unread)

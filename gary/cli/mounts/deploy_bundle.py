@@ -16,10 +16,9 @@ from gary.cli.mounts.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.compose import Application
-from gary.formats import FIRST
+from gary.formats import FIRST, NEW_DIRECTORIES
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.files import shown_path
-from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.host_data import UNKNOWN
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
@@ -59,7 +58,7 @@ def create_bundle(
     if not _relative_mounts(spec) and not application.creatable_paths:
         return DeployBundle(*artifacts.embed_small_files(spec), notes)
     settled = agent.call(ops.VERSION).get("settled", FIRST)
-    if settled >= NEW_DIRECTORIES_SINCE:
+    if settled >= NEW_DIRECTORIES:
         spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
     elif application.creatable_paths:
         notes[""].append(

@@ -44,7 +44,6 @@ from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.data_places import stored_data, with_retained
-from gary.core.deployments.data.home_nodes import HOMES_SINCE
 from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.data.replicated_groups import replicated_slots
@@ -65,7 +64,6 @@ from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.external import PREFIX
 from gary.spec.files import shown_path
-from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.host_data import FILE, TREE
 from gary.spec.hostnames import stated_hostnames, without_hostnames
 from gary.spec.pinning import with_pins_of, with_restart_dependents
@@ -165,7 +163,7 @@ async def _plan_mounts(
     if deployment is not None:
         check_name_available(deployment, spec, command)
         spec = with_host_paths(state, spec, partial(_with_carried_over, here, state))
-    is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= NEW_DIRECTORIES_SINCE
+    is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= formats.NEW_DIRECTORIES
     absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
     judged = _paths_to_judge(state, spec)
     if found is None and (mounts := [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]):
@@ -266,7 +264,7 @@ def _nodes_to_search(here: CommandedNode, state: State, mounts: Sequence[Mount])
     cluster, known = here.cluster, writable_relative_mounts(state.spec)
     nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
     others = (node for node in nodes if node != here.node and node in cluster.alive)
-    return [node for node in others if cluster.reads(node) >= HOMES_SINCE]
+    return [node for node in others if cluster.reads(node) >= formats.HOMES]
 
 
 def _hosts(here: CommandedNode, id: DeploymentId, command: Command) -> Hosts:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from gary import formats
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows
-from gary.core.deployments.scheduling.faulty_hosts import FAULTS_SINCE
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import PROTOCOL, Amounts
 from gary.host_faults import Condition
@@ -46,7 +46,7 @@ async def nodes(here: CommandedNode, command: Command) -> Json:
 def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:
     """Return whether each condition is met, or None if the node is down or too old to check them."""
     cluster = here.cluster
-    if member.node not in cluster.alive or cluster.reads(member.node) < FAULTS_SINCE:
+    if member.node not in cluster.alive or cluster.reads(member.node) < formats.HOST_FAULTS:
         return None
     failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
     failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}

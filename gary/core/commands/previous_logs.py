@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.log_selection import (
@@ -23,8 +24,6 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
 
-FAILURES_SINCE = 3
-"""The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
 _LINE: Json = {"stream": str, "line": str, "timestamp": str}
@@ -89,7 +88,7 @@ async def of_all(here: CommandedNode, command: Command, deployment: Deployment) 
 
     async def read(node: NodeId) -> None:
         reason = "the node is not responding"
-        if node in here.cluster.alive and 0 < here.cluster.reads(node) < FAILURES_SINCE:
+        if node in here.cluster.alive and 0 < here.cluster.reads(node) < formats.FAILURE_LOGS:
             reason = "the node runs a Gary older than 0.14.0, which does not save the output of failed containers"
         elif node in here.cluster.alive:
             with suppress(CommandError):

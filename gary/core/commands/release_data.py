@@ -14,7 +14,7 @@ from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
 from gary.core.deployments.data.data_places import stopped_slots, stored_data
-from gary.core.deployments.data.home_nodes import HOMES_SINCE, home_of, slots_on_same_host
+from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, State
@@ -86,8 +86,8 @@ def _check_movable(here: CommandedNode, state: State, slot: Slot, to: NodeId) ->
         raise CommandError(
             ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"
         )
-    if state.format < HOMES_SINCE:
-        older = formats.last_version_without(HOMES_SINCE)
+    if state.format < formats.HOMES:
+        older = formats.last_version_without(formats.HOMES)
         message = f"cannot use --to: {state.name} must stay compatible with Gary {older}, which does not support it"
         raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
     if home_of(state, slot) == to:

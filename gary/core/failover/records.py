@@ -16,14 +16,6 @@ from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 _NUMBER_MAX = 2**62
 _LIST_LENGTH_MAX = 1024
 PROBLEM_LENGTH_MAX = 500
-FLUSHES_SINCE = 7
-"""Nodes that read this format answer ``Kind.FLUSH``."""
-LEAVING_SINCE = 7
-"""Homes that read this format replace a voter whose report has ``is_leaving``."""
-BATCHES_SINCE = 7
-"""Nodes that read this format know ``GroupReports``."""
-RESIGNS_SINCE = 7
-"""Nodes that read this format report their faults, and know ``Intent``."""
 
 
 SlotVersions = tuple[tuple[Slot, str], ...]

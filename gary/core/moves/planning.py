@@ -9,7 +9,6 @@ from gary import formats
 from gary import operations as ops
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data.data_moves import digest_of, obstacle
-from gary.core.deployments.data.home_nodes import HOMES_SINCE
 from gary.core.deployments.data.move_records import DataMove
 from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.deployment import Deployment
@@ -111,8 +110,8 @@ def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:
     move = DataMove(node, "", "", 0, state.effective.instance, digest_of(state, slots), slots, data)
     if reason := reason_not_to_begin(deployment, move):
         raise _refused(move, reason)
-    if state.format < HOMES_SINCE:
-        older = formats.last_version_without(HOMES_SINCE)
+    if state.format < formats.HOMES:
+        older = formats.last_version_without(formats.HOMES)
         message = f"cannot move {slot}: {state.name} must stay compatible with Gary {older}"
         raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
     for omitted in omitted_mounts(state, slots):

@@ -14,6 +14,7 @@ from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import Final
 
+from gary import formats
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.events import EventLog
@@ -25,8 +26,6 @@ from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gossip.backoff import Backoff
 
-PROBES_SINCE: Final = 7
-"""The data format of the first Gary version that answers probes."""
 RECOVERY: Final = Backoff(5.0, 80.0)
 """How long a path must be better before it is used. This doubles each time that it fails again within ``STABLE_S``."""
 STABLE_S: Final = 300.0
@@ -158,7 +157,7 @@ class Paths:
         if node == self._node or self._probed_until(node) <= self._clock.now:
             return False
         profile = cluster.profile(node)
-        return profile is not None and profile.tunnel_port > 0 and profile.reads >= PROBES_SINCE
+        return profile is not None and profile.tunnel_port > 0 and profile.reads >= formats.PATH_PROBES
 
     def _probed_until(self, node: NodeId) -> float:
         if node in self._cluster.alive or node in self._cluster.awaited:

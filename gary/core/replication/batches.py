@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gary.core.failover.records import BATCHES_SINCE
+from gary import formats
 from gary.core.io.fence_requests import ChangeFences, FenceRequest
 from gary.core.messaging.messages import GroupReport, GroupReports
 from gary.core.replication.node_interface import ReplicatingNode
@@ -61,7 +61,7 @@ class Batches:
             request = ChangeFences(tuple(change.request for change in changes))
             here.questions.ask(request, answered, lambda error: answered((error,) * len(changes)))
         for node, waiting in reports.items():
-            size = REPORTS_MAX if here.cluster.reads(node) >= BATCHES_SINCE else 1
+            size = REPORTS_MAX if here.cluster.reads(node) >= formats.REPORT_BATCHES else 1
             for first in range(0, len(waiting), size):
                 some = waiting[first : first + size]
                 here.outbox.send(node, some[0] if len(some) == 1 else GroupReports(tuple(some)), self._lane(node))

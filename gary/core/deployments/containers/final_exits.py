@@ -5,14 +5,12 @@ With this record a finished job does not run again after an agent restart, or on
 
 from __future__ import annotations
 
+from gary import formats
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.identity import NodeId, Slot, service_of
-
-ENDINGS_SINCE = 2
-"""The first document format that can record that a container has exited permanently."""
 
 
 def record_terminal_status(
@@ -53,6 +51,6 @@ def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot,
 
 
 def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
-    if state.format >= ENDINGS_SINCE:
+    if state.format >= formats.FINAL_EXITS:
         last = state.last_terminal_statuses.get(slot)
         draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

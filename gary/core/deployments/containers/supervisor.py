@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary import frozen_text
+from gary import formats, frozen_text
 from gary import spec as specs
 from gary.core.deployments.containers.connection_draining import Drains, may_have_traffic
 from gary.core.deployments.containers.container_operations import ContainerOperations
@@ -46,7 +46,6 @@ from gary.core.deployments.data.data_check import missing_data
 from gary.core.deployments.data.data_moves import as_paused, awaits_switch, paused_slots
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.data.home_nodes import (
-    HOMES_SINCE,
     home_of,
     recorded_home_nodes,
     uses_data,
@@ -790,7 +789,7 @@ class SlotSupervisor:
 
     def _must_record_home(self, state: State, start: Start, durable_homes: frozenset[Slot]) -> bool:
         """Whether this node must record on disk that it has the slot's data before it may start the container."""
-        if state.format < HOMES_SINCE or not state.has_data(start.slot):
+        if state.format < formats.HOMES or not state.has_data(start.slot):
             return False
         home = data_on(state, self._node.node).get(start.slot)
         return (

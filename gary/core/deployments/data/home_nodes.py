@@ -27,8 +27,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Partition, Service, sources
 
-HOMES_SINCE = 2
-"""The first document format that records which node has a slot's data."""
 GUESSED_TURN = 0
 """The ``turn`` of a ``state.Move`` that is not an operator command, but a node's guess of where the data is."""
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
+from gary import formats
 from gary import spec as specs
 from gary.core.deployments.containers.reconciler import (
     Containers,
     promised_container,
 )
 from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE, demoted_home, slots_with_leftover_data
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, demoted_home, slots_with_leftover_data
 from gary.core.deployments.data.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.retained_records import report_retained
@@ -38,7 +39,7 @@ def record_home(
 ) -> None:
     """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
     node, slot, service = here.node, promise.slot, state.promised(promise)
-    if state.format < HOMES_SINCE or service is None:
+    if state.format < formats.HOMES or service is None:
         return
     if not state.has_data(slot):
         _follow_former_group(state, promise, draft)
@@ -118,7 +119,7 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
             draft.locate(Location(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
-    if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
+    if state.format >= formats.HOMES and (state.has_data(slot) or slot in state.home_by_slot):
         draft.move(Move(slot, state.next_turn(slot), to))
     else:
         nodes += [promise.node for promise in state.active_promises.get(slot, ())]
@@ -186,7 +187,7 @@ class RetainedDataReport:
     def record(self, draft: Draft) -> None:
         """Record which slots have data on this node from an earlier membership or deployment of this name."""
         state, here = self._replication.state, self._node.node
-        if state.format < HOMES_SINCE:
+        if state.format < formats.HOMES:
             return
         retained = self._node.retained_data.of(self._id)
         report_retained(state, here, retained, draft)
@@ -197,7 +198,7 @@ class RetainedDataReport:
         """Write this node's leftover data to the document, and drop the local record once all members have it."""
         if (
             self._is_reporting
-            or self._replication.state.format < HOMES_SINCE
+            or self._replication.state.format < formats.HOMES
             or not self._node.retained_data.of(self._id)
         ):
             return

@@ -10,7 +10,6 @@ record. Gary 0.2 ignores it if it cannot parse the generation, so from format 3 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
 from gary import formats
 from gary import spec as specs
@@ -24,8 +23,6 @@ from gary.identity import DeploymentId, Generation, NodeId, rendezvous
 from gary.spec import Spec, SpecError
 from gary.storage.base import Write
 
-_FORMAT_IS_WRITTEN_SINCE: Final = 3
-
 
 @dataclass(frozen=True, slots=True)
 class PendingDeploy:
@@ -36,7 +33,7 @@ class PendingDeploy:
 
     def write(self, deployment: DeploymentId) -> Write:
         format = specs.needed_format(self.spec)
-        generation = f"format={format} {self.generation}" if format >= _FORMAT_IS_WRITTEN_SINCE else self.generation
+        generation = f"format={format} {self.generation}" if format >= formats.PENDING_FORMAT else self.generation
         return stored_records.put_waiting(deployment, str(generation), specs.encode(self.spec))
 
 

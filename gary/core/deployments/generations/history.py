@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Final
 
+from gary import formats
 from gary import spec as specs
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
@@ -15,8 +16,6 @@ from gary.identity import Generation
 from gary.spec import Spec
 from gary.spec.changes import Action
 
-HISTORY_SINCE: Final = 2
-"""The first format whose readers pass on facts that they do not know."""
 HISTORY_MAX: Final = 20
 PLACEHOLDERS_KEPT: Final = 50
 """How many generations without a spec stay in the document. They must cover ``HISTORY_MAX``."""
@@ -32,7 +31,7 @@ def add_generation(
 ) -> None:
     """Add ``generation`` and its history record to ``draft``. Raises ``SpecError`` if the spec is too large."""
     draft.deploy(generation, spec, state.format)
-    if state.format < HISTORY_SINCE:
+    if state.format < formats.HISTORY:
         return
     _fix_numbers(draft, state, generation.instance)
     if spec.services:

@@ -25,6 +25,7 @@ from ipaddress import IPv4Network
 from itertools import chain, islice
 from types import MappingProxyType
 
+from gary import formats
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
@@ -47,8 +48,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, is_one_off, service_of, slot_order
 from gary.spec import Service
 
-NETWORKS_SINCE = 2
-"""The first document format that supports private networks."""
 ATTEMPTS_MAX = 8
 """How many new ranges a node tries for a network before it gives up."""
 RETURNS_MAX = 4 * ATTEMPTS_MAX
@@ -101,7 +100,7 @@ def claims(
     claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
     host, so its networks must stay here despite a conflict.
     """
-    if state.format < NETWORKS_SINCE or not state.networks or state.effective is None:
+    if state.format < formats.NETWORKS or not state.networks or state.effective is None:
         return Claims()
     is_first = next((caller for caller in failover_order(state, view, "") if caller not in lacking), "") == view.node
     keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))

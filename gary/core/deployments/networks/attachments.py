@@ -9,11 +9,11 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, replace
 
+from gary import formats
 from gary.core.deployments.data.home_nodes import network_owner
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
-from gary.core.deployments.networks.address_claims import NETWORKS_SINCE
 from gary.core.deployments.networks.addresses import Layout, networks_of
 from gary.core.deployments.networks.dns_records import short_names
 from gary.core.deployments.networks.host_networks import attachments, network_id
@@ -77,7 +77,7 @@ def network_attachments(
             else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
         )
     networks = here.networks
-    if not networks.are_on or state.format < NETWORKS_SINCE:
+    if not networks.are_on or state.format < formats.NETWORKS:
         return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
     if reason := _range_conflict(id, here, state, service, may_move=True):
         return NetworkAttachments(missing=reason)

@@ -17,11 +17,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
 
+from gary import formats
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
-    NETWORKS_SINCE,
     RangeHistory,
     claims,
     is_movable,
@@ -34,7 +34,7 @@ from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.faulty_hosts import FAULTS_SINCE, fault_objection
+from gary.core.deployments.scheduling.faulty_hosts import fault_objection
 from gary.identity import DeploymentId, Generation, NodeId, Slot
 from gary.spec import Service
 
@@ -82,7 +82,7 @@ class Renumbering:
         reason = self.reason_to_decline(state, view, assignment, service, is_last_resort=is_asked_again)
         if not reason and not assignment.places and view.node in view.faults:
             # A sender that knows of faults has tried the other nodes first.
-            is_last = is_asked_again or self._node.cluster.reads(sender) >= FAULTS_SINCE
+            is_last = is_asked_again or self._node.cluster.reads(sender) >= formats.HOST_FAULTS
             reason = fault_objection(view, view.node, service, assignment.holder, is_last_resort=is_last)
         if reason and not is_asked_again:
             self._declined[sender, assignment.slot] = assignment, now
@@ -118,7 +118,7 @@ class Renumbering:
         ``promised``: the slots that are newly added in ``draft``. ``present``: those that have a container here.
         """
         networks = self._node.networks
-        if not networks.are_on or state.format < NETWORKS_SINCE:
+        if not networks.are_on or state.format < formats.NETWORKS:
             return
         if self._node.is_expelled:
             return  # The claims of an expelled node never count, so it would keep making new ones.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from gary import formats
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Draft
@@ -13,7 +14,6 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.failover.records import LEAVING_SINCE
 from gary.identity import DeploymentId, NodeId, rendezvous
 
 IDLE_MEMBER_S = 30.0
@@ -114,7 +114,9 @@ class Departure:
         """Whether a home has yet to replace this node as a voter. Two that left together would take its majority."""
         here, records = self._node, (entry.record for entry in self._state.group_entries.values())
         homes = {record.home for record in records if here.node in record.all_voters and not record.is_ended}
-        return any(home in view.alive and here.cluster.reads(home) >= LEAVING_SINCE for home in homes - {here.node})
+        return any(
+            home in view.alive and here.cluster.reads(home) >= formats.LEAVING_VOTERS for home in homes - {here.node}
+        )
 
     def leave(self, now: float) -> None:
         """Record that this node leaves the deployment. The document is deleted once the other members know."""

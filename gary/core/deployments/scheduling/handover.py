@@ -15,10 +15,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
+from gary import formats
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot, promised_container
 from gary.core.deployments.data.data_places import is_abandoned, stored_data
-from gary.core.deployments.data.home_nodes import HOMES_SINCE, group_of, home_of, is_stateful, places
+from gary.core.deployments.data.home_nodes import group_of, home_of, is_stateful, places
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import open_run
 from gary.core.deployments.networks.traffic_targets import serves
@@ -183,7 +184,7 @@ class Handover:
         elif slot in self._exited and serves(stated):
             stated = replace(stated, state=PromiseState.STARTING, reason=EXITED)
         has_data = slot in self.anonymous and (slot in self._written or stated.once_healthy)
-        marks = has_data and state.format >= HOMES_SINCE, self.must_reserve(state, slot)
+        marks = has_data and state.format >= formats.HOMES, self.must_reserve(state, slot)
         if marks == (stated.has_anonymous_data, stated.is_reserved):
             return stated
         return replace(stated, has_anonymous_data=marks[0], is_reserved=marks[1])
@@ -194,7 +195,7 @@ class Handover:
         Anonymous volumes do not prevent a failover when a host dies. But a draining host is expected to come back.
         """
         advertising = self._node.advertising
-        if not advertising.is_draining or advertising.is_leaving or state.format < HOMES_SINCE:
+        if not advertising.is_draining or advertising.is_leaving or state.format < formats.HOMES:
             return False
         return self.is_stateful(state, slot) and not is_stateful(state, slot, ())
 

@@ -11,12 +11,13 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from gary import formats
 from gary.core.deployments.containers.restart_backoff import run_id
 from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.node_interface import UncopiedResult
 from gary.core.failover.protocol import Term
-from gary.core.failover.records import FLUSHES_SINCE, Kind, Report
+from gary.core.failover.records import Kind, Report
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.home import Home
@@ -130,7 +131,7 @@ class JobResults:
         request.send_at = group.now + (STALLED_RESEND_S if request.answer is Kind.STALLED else RESEND_S)
         if home == group.here.node:
             self._serve(home, request.number, request.since)
-        elif 0 < group.here.cluster.reads(home) < FLUSHES_SINCE:
+        elif 0 < group.here.cluster.reads(home) < formats.FLUSHES:
             request.answer = Kind.FLUSHED if request.since == group.record.term else Kind.LOST
         elif home in group.here.cluster.alive:
             group.send({home}, Kind.FLUSH, request.number, since=request.since)

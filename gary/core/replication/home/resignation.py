@@ -14,10 +14,11 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from gary import formats
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
-from gary.core.failover.records import RESIGNS_SINCE, Intent, Kind, Stage
+from gary.core.failover.records import Intent, Kind, Stage
 from gary.core.io.snapshot_requests import StartFromSnapshot
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.home.handover import (
@@ -287,7 +288,7 @@ class _Attempt(Handover):
             for node in ranked_holders(group, since=group.now - 3 * RENEW_S)
             if is_worth_moving(self.cause.grade, group.fitness(node).grade, is_running=self._was_serving)
             # An older node reports no faults, and may have the same one.
-            if not self._was_serving or group.here.cluster.reads(node) >= RESIGNS_SINCE
+            if not self._was_serving or group.here.cluster.reads(node) >= formats.RESIGNATIONS
         ]
 
     def can_be_replaced(self) -> bool:

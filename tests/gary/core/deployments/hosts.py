@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
+from gary import formats
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_claims import (
-    NETWORKS_SINCE,
     Claims,
     claims,
     record_claims,
@@ -86,7 +86,7 @@ class Host:
 
 
 def application(
-    nodes: Sequence[NodeId], *services: Service, format: int = NETWORKS_SINCE, networks: tuple[Network, ...] = ()
+    nodes: Sequence[NodeId], *services: Service, format: int = formats.NETWORKS, networks: tuple[Network, ...] = ()
 ) -> list[Host]:
     """Return one host per node. All are members, the first has deployed the application, and none has claims yet."""
     hosts = [Host(Copy(node)) for node in nodes]

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary import formats
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
     ATTEMPTS_MAX,
-    NETWORKS_SINCE,
     Claims,
     RangeHistory,
     claims,
@@ -380,7 +380,7 @@ def test_members_claim_addresses_once_the_format_allows_it_and_then_stop_writing
     talk(members)
     assert members[A].document.state.addresses == ()
     for member in members.values():
-        member.settled, member.has_networks = NETWORKS_SINCE, True
+        member.settled, member.has_networks = formats.NETWORKS, True
     for _ in range(4):
         later(members, 1.0)
         talk(members)
@@ -398,8 +398,8 @@ def with_a_vacant_slot() -> dict[NodeId, Member]:
     """Return members A and B, which run one slot each. web/3 is unassigned."""
     members = group(A, B)
     for member in members.values():
-        member.settled, member.has_networks = NETWORKS_SINCE, True
-    members[A].write(lambda draft: draft.raise_format(NETWORKS_SINCE))
+        member.settled, member.has_networks = formats.NETWORKS, True
+    members[A].write(lambda draft: draft.raise_format(formats.NETWORKS))
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3))))
     talk(members)
     return members
@@ -448,7 +448,7 @@ def test_accepting_a_slot_claims_its_address_in_the_same_change() -> None:
 
 
 def test_nothing_is_claimed_in_a_document_that_an_older_gary_may_read() -> None:
-    (host,) = application([A], format=NETWORKS_SINCE - 1)
+    (host,) = application([A], format=formats.NETWORKS - 1)
     host.keep("web/1")
     assert host.claim() == Claims()
     assert private_networks(host.state, view(), ID, ()) == ()
