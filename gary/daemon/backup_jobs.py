@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import shutil
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol, TypeVar
 
 from gary.backup.container_commands import ContainerCommand
 from gary.backup.contents import adopt_contents, link_contents
@@ -18,7 +18,6 @@ from gary.config import AgentConfig
 from gary.core.host.host_policy import HostUse, Policy
 from gary.core.io.backup_requests import (
     Access,
-    BackupRequest,
     CheckRepository,
     EndJob,
     ForgetSnapshots,
@@ -40,6 +39,7 @@ from gary.core.io.backup_requests import (
 from gary.core.io.io_requests import IoFailure
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
+from gary.daemon.io_failures import fails_with
 from gary.daemon.live_host import LiveHost
 from gary.data import paths
 from gary.data.errors import DataError
@@ -57,7 +57,15 @@ STOPPED_LOCK_WAIT_S: Final = 30.0
 """How long stopped services wait while another application removes old backups from the same repository."""
 _CONTENT: Final = "/content"
 _MANIFEST: Final = "/manifest.json"
-_FAILURES: Final = (DataError, TransferFailed, RuntimeFailure, OSError)
+
+
+class _JobRequest(Protocol):
+    @property
+    def access(self) -> Access: ...
+
+
+R = TypeVar("R", bound=_JobRequest)
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -70,6 +78,18 @@ class _Job:
     tasks: set[asyncio.Task[Any]] = field(default_factory=set)
     opening: asyncio.Lock = field(default_factory=asyncio.Lock)
     turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PROCESSES_PER_JOB))
+
+
+def _in_job(
+    step: Callable[[BackupJobs, _Job, Restic, R], Awaitable[T]],
+) -> Callable[[BackupJobs, R], Awaitable[T | IoFailure]]:
+    """Make ``step`` a handler that runs as a part of the request's job."""
+
+    @wraps(step)
+    async def handle(jobs: BackupJobs, request: R) -> T | IoFailure:
+        return await jobs.run(request.access, lambda job, restic: step(jobs, job, restic, request))
+
+    return handle
 
 
 class BackupJobs:
@@ -87,28 +107,99 @@ class BackupJobs:
         self._leftovers = list(self._root.glob("*"))
         self._jobs: dict[str, _Job] = {}
 
-    async def answer(self, request: BackupRequest) -> object:
-        """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
-        if isinstance(request, MeasureJob):
-            restic = self._jobs[request.job].restic if request.job in self._jobs else None
-            percents = [] if restic is None else list(restic.percents.values())
-            return int(sum(percents) / max(1, len(percents)))
-        if isinstance(request, EndJob):
-            await self._end(request.job)
-            return None
-        job = self._jobs.setdefault(request.access.job, _Job(self._root / request.access.job))
-        task = self._spawn(job, self._execute(job, request))
-        try:
-            await asyncio.wait({task})
-            return IoFailure("the job has ended") if task.cancelled() else task.result()
-        except _FAILURES as error:
-            return IoFailure(paths.describe(error))
+    @fails_with(DataError, TransferFailed, RuntimeFailure, OSError, describe=paths.describe)
+    async def run(self, access: Access, step: Callable[[_Job, Restic], Awaitable[T]]) -> T | IoFailure:
+        """Run ``step`` until it or its job ends. The first step of a job opens the repository."""
+        job = self._jobs.setdefault(access.job, _Job(self._root / access.job))
+
+        async def execute() -> T:
+            async with job.opening:
+                restic = job.restic = job.restic or await self._open(job, access)
+            return await step(job, restic)
+
+        task = self._spawn(job, execute())
+        await asyncio.wait({task})
+        return IoFailure("the job has ended") if task.cancelled() else task.result()
+
+    @_in_job
+    async def list_snapshots(self, job: _Job, restic: Restic, request: ListSnapshots) -> tuple[Snapshot, ...]:
+        if request.may_create and not await restic.exists():
+            await restic.create()
+            return ()
+        return tuple(Snapshot(*entry) for entry in await restic.snapshots("gary"))
+
+    @_in_job
+    async def has_repository(self, job: _Job, restic: Restic, request: HasRepository) -> bool:
+        return await restic.exists()
+
+    @_in_job
+    async def check_repository(self, job: _Job, restic: Restic, request: CheckRepository) -> str:
+        return await restic.find_damage(request.subset, request.subsets)
+
+    @_in_job
+    async def save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
+        async with job.turns:
+            return await self._save_data(job, restic, request)
+
+    @_in_job
+    async def save_dump(self, job: _Job, restic: Restic, request: SaveDump) -> Saved:
+        dump = ContainerCommand(self._engine_url, request.container, request.command).dump
+        save = partial(restic.save_stream, request.path, request.access.application, request.tags, dump)
+        return Saved(*await restic.despite_locks(save))
+
+    @_in_job
+    async def save_content(self, job: _Job, restic: Restic, request: SaveContent) -> Saved:
+        access, directory = request.access, job.directory / "content"
+        await asyncio.to_thread(link_contents, self._store, access.deployment, request.contents, directory)
+        with paths.opened(directory) as descriptor:
+            # A blob is named by its digest, so one with the same name and size need not be read again.
+            save = partial(restic.save, Bind(descriptor, _CONTENT), access.application, request.tags, "--ignore-inode")
+            return Saved(*await restic.despite_locks(save))
+
+    @_in_job
+    async def save_manifest(self, job: _Job, restic: Restic, request: SaveManifest) -> Saved:
+        write = partial(_write, request.manifest)
+        save = partial(restic.save_stream, _MANIFEST, request.access.application, request.tags, write)
+        return Saved(*await restic.despite_locks(save))
+
+    @_in_job
+    async def forget(self, job: _Job, restic: Restic, request: ForgetSnapshots) -> None:
+        await restic.despite_locks(partial(restic.forget, request.snapshots), 0.0)
+
+    @_in_job
+    async def read_manifest(self, job: _Job, restic: Restic, request: ReadManifest) -> bytes:
+        return await restic.read(request.snapshot, _MANIFEST)
+
+    @_in_job
+    async def restore_content(self, job: _Job, restic: Restic, request: RestoreContent) -> None:
+        (directory := job.directory / "content").mkdir()
+        await restic.restore(request.snapshot, directory, _CONTENT)
+        await asyncio.to_thread(adopt_contents, self._store, request.access.deployment, request.contents, directory)
+
+    @_in_job
+    async def restore_data(self, job: _Job, restic: Restic, request: RestoreData) -> None:
+        async with self._data.staging.filling(request.access.job, is_final=True) as copy:
+            fills = (self._fill(job, restic, stage, *request.sources[stage.mount]) for stage in copy.stages)
+            await asyncio.gather(*(self._spawn(job, fill) for fill in fills))
+
+    @_in_job
+    async def load_dump(self, job: _Job, restic: Restic, request: LoadDump) -> None:
+        load = ContainerCommand(self._engine_url, request.container, request.command).load
+        await restic.read_stream(request.snapshot, request.path, load)
+
+    async def measure_job(self, request: MeasureJob) -> int:
+        restic = self._jobs[request.job].restic if request.job in self._jobs else None
+        percents = [] if restic is None else list(restic.percents.values())
+        return int(sum(percents) / max(1, len(percents)))
+
+    async def end_job(self, request: EndJob) -> None:
+        await self._end(request.job)
 
     async def close(self) -> None:
         for id in list(self._jobs):
             await self._end(id)
 
-    def _spawn(self, job: _Job, work: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
+    def _spawn(self, job: _Job, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         job.tasks.add(task)
         task.add_done_callback(job.tasks.discard)
@@ -124,45 +215,6 @@ class BackupJobs:
         for directory in directories:  # What cannot be removed now is a leftover after the next start.
             await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
-    async def _execute(self, job: _Job, request: Any) -> object:
-        async with job.opening:
-            restic = job.restic = job.restic or await self._open(job, request.access)
-        host = request.access.application
-        match request:
-            case ListSnapshots(_, may_create):
-                return await self._list(restic, may_create=may_create)
-            case HasRepository():
-                return await restic.exists()
-            case CheckRepository(_, subset, subsets):
-                return await restic.find_damage(subset, subsets)
-            case SaveData():
-                async with job.turns:
-                    return await self._save_data(job, restic, request)
-            case SaveDump(_, tags, path, container, command):
-                dump = ContainerCommand(self._engine_url, container, command).dump
-                return Saved(*await restic.despite_locks(partial(restic.save_stream, path, host, tags, dump)))
-            case SaveContent():
-                return await self._save_content(job, restic, request)
-            case SaveManifest(_, tags, manifest):
-                save = partial(restic.save_stream, _MANIFEST, host, tags, partial(_write, manifest))
-                return Saved(*await restic.despite_locks(save))
-            case ForgetSnapshots(_, snapshots):
-                await restic.despite_locks(partial(restic.forget, snapshots), 0.0)
-            case ReadManifest(_, snapshot):
-                return await restic.read(snapshot, _MANIFEST)
-            case RestoreContent(access, snapshot, contents):
-                (directory := job.directory / "content").mkdir()
-                await restic.restore(snapshot, directory, _CONTENT)
-                await asyncio.to_thread(adopt_contents, self._store, access.deployment, contents, directory)
-            case RestoreData(access, sources):
-                async with self._data.staging.filling(access.job, is_final=True) as copy:
-                    fills = (self._fill(job, restic, stage, *sources[stage.mount]) for stage in copy.stages)
-                    await asyncio.gather(*(self._spawn(job, fill) for fill in fills))
-            case LoadDump(_, snapshot, path, container, command):
-                load = ContainerCommand(self._engine_url, container, command).load
-                await restic.read_stream(snapshot, path, load)
-        return None
-
     async def _open(self, job: _Job, access: Access) -> Restic:
         address = access.repository.address
         if access.repository.backend is Backend.DIRECTORY:
@@ -173,12 +225,6 @@ class BackupJobs:
         for directory in (self._root, job.directory, job.directory / "work"):
             directory.mkdir(0o700, exist_ok=True)
         return Restic(access.repository, job.directory / "work", job.repository)
-
-    async def _list(self, restic: Restic, *, may_create: bool) -> tuple[Snapshot, ...]:
-        if may_create and not await restic.exists():
-            await restic.create()
-            return ()
-        return tuple(Snapshot(*entry) for entry in await restic.snapshots("gary"))
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
         mount, locator = request.data.mount, await self._data.locator()
@@ -211,14 +257,6 @@ class BackupJobs:
                 return saved
         except DataError as error:
             raise DataError(f"cannot save {mount}: {error}") from error
-
-    async def _save_content(self, job: _Job, restic: Restic, request: SaveContent) -> Saved:
-        access, directory = request.access, job.directory / "content"
-        await asyncio.to_thread(link_contents, self._store, access.deployment, request.contents, directory)
-        with paths.opened(directory) as descriptor:
-            # A blob is named by its digest, so one with the same name and size need not be read again.
-            save = partial(restic.save, Bind(descriptor, _CONTENT), access.application, request.tags, "--ignore-inode")
-            return Saved(*await restic.despite_locks(save))
 
     async def _fill(self, job: _Job, restic: Restic, stage: Stage, snapshot: str, path: str) -> None:
         async with job.turns:

@@ -15,7 +15,7 @@ from gary.spec import Mount, MountType
 class HostSockets(ClusterSocketServers):
     """The cluster sockets of this host."""
 
-    async def answer(self, request: ServeSockets) -> Mapping[str, str | IoFailure]:
+    async def update(self, request: ServeSockets) -> Mapping[str, str | IoFailure]:
         served = await self.serve(request.listings)
         return {
             key: IoFailure(f"cannot serve a cluster socket: {found}") if isinstance(found, OSError) else found

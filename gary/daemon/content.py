@@ -26,29 +26,17 @@ from gary.core.content.io_requests import (
     QueryRegistry,
     RevokeTickets,
 )
-from gary.core.io.io_requests import IoFailure
+from gary.daemon.io_failures import fails_with
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageHolder, ImageIdentifier, ImageRuntime
+from gary.spec import Pin
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.errors import TransferFailed
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
     from gary.daemon.image_cleanup import ContentCache
-
-ContentRequest = (
-    InspectImage
-    | IdentifyImage
-    | QueryRegistry
-    | Pull
-    | Find
-    | IssueTicket
-    | OfferContainer
-    | RevokeTickets
-    | Fetch
-    | Keep
-)
 
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
@@ -58,6 +46,7 @@ _COUNTERS = (
     *("streams", "streams_failed"),
 )
 
+_handler = fails_with(TransferFailed, RuntimeFailure, OSError)
 _log = logging.getLogger("gary")
 
 
@@ -79,41 +68,76 @@ class HostContent:
         self._released_for: Keep | None = None
         """The request for which the engine's tags are known to be cleaned up."""
 
-    async def answer(self, request: ContentRequest) -> object:
-        """Execute a request about images or files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
-        try:
-            match request:
-                case InspectImage(name):
-                    return None if self._runtime is None else await self._runtime.look_at_image(name)
-                case IdentifyImage(repository, id) if self._identifying is not None:
-                    return await self._identifying.identify_image(repository, id)
-                case QueryRegistry(name, login):
-                    return await self._engine().ask_registry(name, login)
-                case Pull(deployment, image, login):
-                    async with self.open_cache().protect(deployment, (image,), loads=True):
-                        return await self._engine().pull(image, login)
-                case Find(deployment, content):
-                    return await self._find(deployment, content)
-                case IssueTicket():
-                    return await self.open_cache().admit(request, self.credentials)
-                case OfferContainer():
-                    return await self._offer(request)
-                case RevokeTickets() if self._cache is not None:
-                    from gary.transfer.ipc import Revoke
+    @_handler
+    async def inspect_image(self, request: InspectImage) -> Pin | None:
+        return None if self._runtime is None else await self._runtime.look_at_image(request.name)
 
-                    await self._cache.revoke(Revoke(request.deployment, request.owner))
-                case Fetch():
-                    await self._fetch(request)
-                case Keep():
-                    self._keep = request
-                    try:
-                        if self._has_cache():
-                            await self.open_cache().keep(request)
-                    finally:
-                        await self._release_images()
-        except (TransferFailed, RuntimeFailure, OSError) as error:
-            return IoFailure(str(error))
-        return None
+    @_handler
+    async def identify_image(self, request: IdentifyImage) -> Pin | None:
+        if self._identifying is None:
+            return None
+        return await self._identifying.identify_image(request.repository, request.id)
+
+    @_handler
+    async def query_registry(self, request: QueryRegistry) -> Pin:
+        return await self._engine().ask_registry(request.name, request.login)
+
+    @_handler
+    async def pull(self, request: Pull) -> Pin:
+        async with self.open_cache().protect(request.deployment, (request.image,), loads=True):
+            return await self._engine().pull(request.image, request.login)
+
+    @_handler
+    async def find(self, request: Find) -> Presence:
+        deployment, content = request.deployment, request.content
+        stored = await self.open_cache().find(deployment, content) if self._has_cache() else Presence()
+        try:
+            if isinstance(content, Image) and self._holding is not None:
+                id = await self._holding.hold_image(content, self._holder)
+                return Presence(bool(id), stored.is_stored, stored.stored_bytes, id)
+            return Presence(await self._is_loaded(content), stored.is_stored, stored.stored_bytes)
+        except RuntimeFailure:
+            return stored  # The engine is down, so report only what the blob store has.
+
+    @_handler
+    async def issue_ticket(self, request: IssueTicket) -> Ticket | None:
+        return await self.open_cache().admit(request, self.credentials)
+
+    @_handler
+    async def offer_container(self, request: OfferContainer) -> Ticket | None:
+        from gary.transfer.ipc import Admit, ContainerOffer
+
+        self._engine()
+        offer, tls = ContainerOffer(request.container, request.kind, request.is_privileged), self.credentials
+        admit = Admit(request.deployment, (), False, tls.certificate, tls.key, request.owner, offer)
+        return (await self.open_cache().ask_worker(admit)).ticket
+
+    @_handler
+    async def revoke_tickets(self, request: RevokeTickets) -> None:
+        if self._cache is not None:
+            from gary.transfer.ipc import Revoke
+
+            await self._cache.revoke(Revoke(request.deployment, request.owner))
+
+    @_handler
+    async def fetch(self, request: Fetch) -> None:
+        deployment, content, cache = request.deployment, request.content, self.open_cache()
+        async with cache.protect(deployment, (content,), loads=request.loads):
+            if request.loads and isinstance(content, Image):
+                is_there = await self._is_loaded(content)
+            else:
+                is_there = (await cache.find(deployment, content)).is_stored
+            if not is_there:
+                await cache.fetch(request)
+
+    @_handler
+    async def keep(self, request: Keep) -> None:
+        self._keep = request
+        try:
+            if self._has_cache():
+                await self.open_cache().keep(request)
+        finally:
+            await self._release_images()
 
     def gauges(self) -> Mapping[str, int]:
         return {"couriers": int(self._cache is not None and self._cache.worker.runs)}
@@ -138,26 +162,8 @@ class HostContent:
             self._cache = ContentCache(self._config, self._runtime, self.counters, self._keep)
         return self._cache
 
-    async def _offer(self, request: OfferContainer) -> Ticket | None:
-        from gary.transfer.ipc import Admit, ContainerOffer
-
-        self._engine()
-        offer, tls = ContainerOffer(request.container, request.kind, request.is_privileged), self.credentials
-        admit = Admit(request.deployment, (), False, tls.certificate, tls.key, request.owner, offer)
-        return (await self.open_cache().ask_worker(admit)).ticket
-
     async def _is_loaded(self, content: Content) -> bool:
         return isinstance(content, Image) and self._runtime is not None and await self._runtime.has_image(content)
-
-    async def _find(self, deployment: str, content: Content) -> Presence:
-        stored = await self.open_cache().find(deployment, content) if self._has_cache() else Presence()
-        try:
-            if isinstance(content, Image) and self._holding is not None:
-                id = await self._holding.hold_image(content, self._holder)
-                return Presence(bool(id), stored.is_stored, stored.stored_bytes, id)
-            return Presence(await self._is_loaded(content), stored.is_stored, stored.stored_bytes)
-        except RuntimeFailure:
-            return stored  # The engine is down, so report only what the blob store has.
 
     async def _release_images(self) -> None:
         """Remove this agent's protective tags from images that no deployment needs any more.
@@ -177,16 +183,6 @@ class HostContent:
         except RuntimeFailure as error:
             self._released_for = None
             _log.debug("cannot remove unused image tags; retrying at the next cleanup: %s", error)
-
-    async def _fetch(self, request: Fetch) -> None:
-        deployment, content, cache = request.deployment, request.content, self.open_cache()
-        async with cache.protect(deployment, (content,), loads=request.loads):
-            if request.loads and isinstance(content, Image):
-                is_there = await self._is_loaded(content)
-            else:
-                is_there = (await cache.find(deployment, content)).is_stored
-            if not is_there:
-                await cache.fetch(request)
 
 
 def _images_in(keep: Keep) -> set[Image]:

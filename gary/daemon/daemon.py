@@ -33,7 +33,6 @@ from gary.config import AgentConfig, content_ports, local_address, with_bind
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.clones.location import LocationRecord, read_location
-from gary.core.host_checks import StartCanary
 from gary.core.io.effects import (
     Alarm,
     CreateContainer,
@@ -51,12 +50,13 @@ from gary.core.io.effects import (
     StopLogs,
 )
 from gary.core.io.fence_requests import ChangeFences, FreezeContainer
-from gary.core.io.io_requests import ApplyNetwork, DataIoRequest, InstallCredentials, IoFailure, RequestIo, ServeSockets
+from gary.core.io.io_requests import ApplyNetwork, RequestIo
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.cluster_sockets import HostSockets
-from gary.daemon.content import ContentRequest, HostContent
+from gary.daemon.connections import HostConnections
+from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.event_file import EventFile
 from gary.daemon.exit_watch import ExitWatch
@@ -65,11 +65,13 @@ from gary.daemon.host_location import locate, wait_for_new_address
 from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
 from gary.daemon.identity_check import IdentityCheck
 from gary.daemon.input_queue import InputQueue
-from gary.daemon.io_handler import IoHandler
+from gary.daemon.io_handlers import IoHandlers
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging, print_startup_error
-from gary.daemon.mounts import Files, FilesRequest
+from gary.daemon.mounts import Files
 from gary.daemon.network_requirements import wait_until_installed
+from gary.daemon.networks import HostNetworks
+from gary.daemon.resources import HostResources
 from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
 from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
 from gary.host_and_port import split_address
@@ -216,14 +218,16 @@ class Daemon:
         self._content = HostContent(self._config, self._runtimes, trust.credentials(time.time()))
         self._data = HostData(self._config, self._runtimes, self._policy, self._files, self._content)
         network_obstacles = await self._prepare_network(identity.key)
-        self._io = IoHandler(
-            self._config.state_dir,
-            self._issuer,
-            self._make_transport,
-            self._transport,
-            self._runtimes,
-            self._network,
-            self._config.network_mtu,
+        self._io = IoHandlers(
+            state_dir=self._config.state_dir,
+            runtimes=self._runtimes,
+            connections=HostConnections(self._issuer, self._make_transport, self._transport, self._content),
+            resources=HostResources(self._node, self._config.state_dir, self._runtimes),
+            networks=HostNetworks(self._config.state_dir, self._runtimes, self._network, self._config.network_mtu),
+            sockets=self._sockets,
+            content=self._content,
+            files=self._files,
+            data=self._data,
         )
         for node in trust.ledger.expulsions:
             self._transport.expel(node)
@@ -367,7 +371,7 @@ class Daemon:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
         self._inputs.close()
-        self._io.close()
+        self._io.networks.close()
         await self._transport.close()
         await self._issuer.close()
         await self._data.close()
@@ -584,20 +588,7 @@ class Daemon:
             self._enqueue(lambda agent, now: agent.persisted(token, now))
 
     async def _handle_io_request(self, effect: RequestIo) -> None:
-        if isinstance(effect.question, InstallCredentials):
-            self._content.credentials = effect.question.credentials
-        if isinstance(effect.question, ContentRequest):
-            answer = await self._content.answer(effect.question)
-        elif isinstance(effect.question, DataIoRequest):
-            answer = await self._data.answer(effect.question)
-        elif isinstance(effect.question, FilesRequest):
-            answer = await self._files.answer(effect.question, self._data.upload_paths)
-        elif isinstance(effect.question, StartCanary):
-            answer = await self._start_canary()
-        elif isinstance(effect.question, ServeSockets):
-            answer = await self._sockets.answer(effect.question)
-        else:
-            answer = await self._io.answer(effect.question)
+        answer = await self._io.answer(effect.question)
         pass_on = self._input if isinstance(effect.question, _URGENT_REQUESTS) else self._enqueue
         pass_on(lambda agent, now: agent.answered(effect.number, answer, now))
 
@@ -696,15 +687,6 @@ class Daemon:
 
     def _report_slow_start(self) -> None:
         self._enqueue(Agent.start_is_slow)
-
-    async def _start_canary(self) -> str | IoFailure:
-        runtime: object = self._runtimes.get("docker")
-        if not isinstance(runtime, CheckedRuntime):
-            return ""
-        try:
-            return await runtime.start_canary(f"gary-canary-{self._node[:12]}")
-        except EngineUnavailable as error:
-            return IoFailure(str(error))
 
     # Watching the container engines
 

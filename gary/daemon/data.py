@@ -1,4 +1,7 @@
-"""Pass the core's requests about data and backups to their handlers, which are not imported until they are needed."""
+"""Create the handlers for data, snapshots and backups on first use, so that an agent without data does not import them.
+
+The requests that are handled here need two of them, or may need none.
+"""
 
 from __future__ import annotations
 
@@ -7,15 +10,27 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
+from gary.core.content.io_requests import PrepareMounts
 from gary.core.host.host_policy import Policy
-from gary.core.io.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies, TryFeatures
-from gary.core.io.io_requests import DataIoRequest
+from gary.core.io.data_requests import (
+    CheckReplicationHost,
+    CountCopied,
+    Feature,
+    FindData,
+    KeepCopies,
+    TryFeatures,
+)
+from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
+from gary.data.base import FoundData
+from gary.data.snapshots import StoreContents
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.images import ImageRuntime
+from gary.spec import Mount
 
 if TYPE_CHECKING:
+    from gary.core.io.snapshot_requests import DiscardLiveData
     from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
     from gary.daemon.feature_trials import FeatureTrials
@@ -37,56 +52,50 @@ class HostData:
         self._policy = policy
         self._files = files
         self._content = content
-        self._host: DataHost | None = None
+        self._copies: DataHost | None = None
         self._backups: BackupJobs | None = None
         self._live: LiveHost | None = None
         self._trials: FeatureTrials | None = None
         self._snapshots: SnapshotHost | None = None
 
-    async def answer(self, request: DataIoRequest[object]) -> object:
-        """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
-        if isinstance(request, CheckReplicationHost):
-            from gary.data.sandbox_check import replication_problems
+    async def check_replication(self, request: CheckReplicationHost) -> tuple[str, ...]:
+        from gary.data.sandbox_check import replication_problems
 
-            return await replication_problems()
-        if isinstance(request, TryFeatures):
-            return await self._feature_trials().lacking()
-        if not isinstance(request, DataRequest):
-            return await self._answer_about_snapshot_or_backup(request)
-        if isinstance(request, FindData) and request.snapshot is not None:
-            return await self._live_host().find(request, request.snapshot)
-        if self._host is None and isinstance(request, CountCopied):
-            return 0
-        if self._host is None and isinstance(request, KeepCopies) and not self._has_records():
+        return await replication_problems()
+
+    async def try_features(self, request: TryFeatures) -> tuple[tuple[Feature, str], ...]:
+        return await self._feature_trials().lacking()
+
+    async def prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...] | IoFailure:
+        return await self._files.prepare(request, self._upload_paths)
+
+    async def find(self, request: FindData) -> tuple[FoundData, ...] | IoFailure:
+        if request.snapshot is not None:
+            return await self.live.find(request, request.snapshot)
+        return await self.copies.find(request)
+
+    async def count_copied(self, request: CountCopied) -> int | IoFailure:
+        return 0 if self._copies is None else await self._copies.count_copied(request)
+
+    async def keep_copies(self, request: KeepCopies) -> IoFailure | None:
+        if self._copies is None and not self._has_records():
             return None
-        return await self.host().answer(request)
+        return await self.copies.keep(request)
 
-    async def _answer_about_snapshot_or_backup(self, request: DataIoRequest[object]) -> object:
-        from gary.core.io import snapshot_requests as snapshots
-
-        if isinstance(request, snapshots.ReserveSpace | snapshots.ImportData | snapshots.ExportData):
-            return await self._live_host().answer(request)
-        if isinstance(request, snapshots.FindExported):
-            return await self._live_host().find_exported(request)
-        if isinstance(request, snapshots.SnapshotRequest | snapshots.ListStores):
-            answer = await self.snapshots().answer(request)
-            if isinstance(request, snapshots.DiscardLiveData):
-                await self._live_host().remove_helper_volumes()
-            return answer
-        from gary.core.io.backup_requests import BackupRequest
-
-        assert isinstance(request, BackupRequest)
-        return await self._backup_jobs().answer(request)
+    async def discard_live(self, request: DiscardLiveData) -> StoreContents | IoFailure:
+        contents = await self.snapshots.discard_live(request)
+        await self.live.remove_helper_volumes()
+        return contents
 
     async def redirected(self, runtime: ContainerRuntime, request: StartRequest, *, runs: bool) -> StartRequest:
         """Return ``request`` with its replicated mounts, if any, in the live data. Raises ``RuntimeFailure``."""
         if request.replicated is None:
             return request
-        return await self._live_host().redirected(runtime, request, runs=runs)
+        return await self.live.redirected(runtime, request, runs=runs)
 
-    async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
+    async def _upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """See ``gary.daemon.mounts.LivePaths``."""
-        return await self._live_host().upload_paths(request)
+        return await self.live.upload_paths(request)
 
     async def close(self) -> None:
         if self._backups is not None:
@@ -97,12 +106,13 @@ class HostData:
     def _has_records(self) -> bool:
         return any(self._config.copies_dir.glob("*")) or any(self._config.holds_dir.glob("*"))
 
-    def _backup_jobs(self) -> BackupJobs:
+    @property
+    def backups(self) -> BackupJobs:
         if self._backups is None:
             from gary.daemon.backup_jobs import BackupJobs
 
             urls = (runtime.engine_url for runtime in self._runtimes.values() if isinstance(runtime, ImageRuntime))
-            self._backups = BackupJobs(self._config, self._policy, self.host(), self._live_host, next(urls, ""))
+            self._backups = BackupJobs(self._config, self._policy, self.copies, lambda: self.live, next(urls, ""))
         return self._backups
 
     def _feature_trials(self) -> FeatureTrials:
@@ -112,13 +122,15 @@ class HostData:
             self._trials = FeatureTrials(self._config, self._files)
         return self._trials
 
-    def _live_host(self) -> LiveHost:
+    @property
+    def live(self) -> LiveHost:
         if self._live is None:
             from gary.daemon.live_host import LiveHost
 
-            self._live = LiveHost(self._config, self.host(), self.snapshots())
+            self._live = LiveHost(self._config, self.copies, self.snapshots)
         return self._live
 
+    @property
     def snapshots(self) -> SnapshotHost:
         if self._snapshots is None:
             from gary.daemon.snapshot_host import SnapshotHost
@@ -126,9 +138,10 @@ class HostData:
             self._snapshots = SnapshotHost(self._config, self._content)
         return self._snapshots
 
-    def host(self) -> DataHost:
-        if self._host is None:
+    @property
+    def copies(self) -> DataHost:
+        if self._copies is None:
             from gary.daemon.data_host import DataHost
 
-            self._host = DataHost(self._config, self._runtimes, self._policy, self._files, self._content)
-        return self._host
+            self._copies = DataHost(self._config, self._runtimes, self._policy, self._files, self._content)
+        return self._copies

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
@@ -18,21 +18,20 @@ from gary.core.io.data_requests import (
     CopyData,
     CountCopied,
     DataOwner,
-    DataRequest,
     FindData,
     KeepCopies,
     OfferData,
     PrepareCopy,
     SwitchToCopy,
 )
-from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.daemon.data_locations import DataLocator, Location, slots_of
 from gary.daemon.data_staging import Staging
+from gary.daemon.io_failures import fails_with
 from gary.daemon.mounts import Files
 from gary.daemon.volume_holds import VolumeHolds
 from gary.data import paths, sandbox
-from gary.data.base import DataMount, FoundData
+from gary.data.base import FoundData
 from gary.data.errors import DataError
 from gary.data.sandbox_check import check_copying
 from gary.data.staging import CopyRecords, mount_key, short_hash
@@ -44,8 +43,9 @@ from gary.transfer.base import Interruption, Ticket
 from gary.transfer.errors import Interrupted, TransferFailed
 from gary.transfer.ipc import Admit, DataOffer, EndCopy, OfferedMount, PullData, StagedMount
 
-_FAILURES = (DataError, TransferFailed, RuntimeFailure, OSError)
 _FREE_BYTES_MIN = 10**6
+
+_handler = fails_with(DataError, TransferFailed, RuntimeFailure, OSError, describe=paths.describe)
 
 
 class DataHost:
@@ -73,26 +73,60 @@ class DataHost:
         """For each copy that a request has named since the last ``KeepCopies`` that dropped it, the latest request."""
         self._pulling: set[str] = set()
 
-    async def answer(self, request: DataRequest) -> object:
+    @_handler
+    async def check(self, request: CheckDataHost) -> int:
+        await check_copying("rsync")
+        return await self.staging.free_bytes()
+
+    @_handler
+    async def find(self, request: FindData) -> tuple[FoundData, ...]:
+        await check_copying()
+        owner, locator = request.owner, await self.locator()
+        found = []
+        for mount in sorted({*request.mounts, *locator.anonymous_mounts(owner)}):
+            location = await asyncio.to_thread(locator.source, owner, mount)
+            if not request.may_be_shared:
+                locator.check_unused(mount, location.path, slots_of(owner))
+            used = await measure(location.path)
+            sizes = {"size_bytes": used.size_bytes, "files": used.files, "largest_bytes": used.largest_bytes}
+            found.append(
+                FoundData(mount, location.volume, is_file=location.is_file, owner_offset=locator.owner_offset, **sizes)
+            )
+        return tuple(found)
+
+    @_handler
+    async def offer(self, request: OfferData) -> Ticket | None:
+        async with self._turn_of(request):
+            return await self._offer(request)
+
+    @_handler
+    async def prepare(self, request: PrepareCopy) -> None:
+        async with self._turn_of(request):
+            await self.staging.prepare(request)
+
+    @_handler
+    async def copy(self, request: CopyData) -> Interruption | None:
         try:
-            match request:
-                case CheckDataHost():
-                    return await self._check()
-                case FindData(owner, mounts, may_be_shared):
-                    return await self._find(owner, mounts, may_be_shared)
-                case CountCopied(copy):
-                    return self._content.open_cache().worker.copied.get(copy, 0) if copy in self._pulling else 0
-                case KeepCopies(copies, held):
-                    self._held = held
-                    await self._keep(copies)
-                    await self.holds.keep(lambda: self._held)
-                    return None
-                case _:
-                    return await self._answer_in_turn(request)
+            async with self._turn_of(request):
+                await self._pull(request)
         except Interrupted as error:
             return Interruption(str(error), error.received_bytes)
-        except _FAILURES as error:
-            return IoFailure(paths.describe(error))
+        return None
+
+    @_handler
+    async def count_copied(self, request: CountCopied) -> int:
+        return self._content.open_cache().worker.copied.get(request.copy, 0) if request.copy in self._pulling else 0
+
+    @_handler
+    async def switch(self, request: SwitchToCopy) -> tuple[str, ...]:
+        async with self._turn_of(request):
+            return await self.staging.switch(request.copy)
+
+    @_handler
+    async def keep(self, request: KeepCopies) -> None:
+        self._held = request.held
+        await self._keep(request.copies)
+        await self.holds.keep(lambda: self._held)
 
     async def locator(self, storage: EngineStorage | None = None) -> DataLocator:
         """Return a ``DataLocator`` for ``storage``, or for the engine's current state.
@@ -115,40 +149,9 @@ class DataHost:
     def volume_store(self) -> VolumeStore:
         return self._runtime()[1].volume_store()
 
-    async def _check(self) -> int:
-        await check_copying("rsync")
-        return await self.staging.free_bytes()
-
-    async def _find(
-        self, owner: DataOwner, mounts: tuple[DataMount, ...], may_be_shared: bool
-    ) -> tuple[FoundData, ...]:
-        await check_copying()
-        locator = await self.locator()
-        found = []
-        for mount in sorted({*mounts, *locator.anonymous_mounts(owner)}):
-            location = await asyncio.to_thread(locator.source, owner, mount)
-            if not may_be_shared:
-                locator.check_unused(mount, location.path, slots_of(owner))
-            used = await measure(location.path)
-            sizes = {"size_bytes": used.size_bytes, "files": used.files, "largest_bytes": used.largest_bytes}
-            found.append(
-                FoundData(mount, location.volume, is_file=location.is_file, owner_offset=locator.owner_offset, **sizes)
-            )
-        return tuple(found)
-
-    async def _answer_in_turn(self, request: OfferData | PrepareCopy | CopyData | SwitchToCopy) -> object:
+    def _turn_of(self, request: OfferData | PrepareCopy | CopyData | SwitchToCopy) -> AbstractAsyncContextManager[None]:
         self._latest[request.copy] = request
-        async with self._turn(request.copy):
-            match request:
-                case OfferData():
-                    return await self._offer(request)
-                case PrepareCopy():
-                    await self.staging.prepare(request)
-                case CopyData():
-                    await self._pull(request)
-                case SwitchToCopy(copy):
-                    return await self.staging.switch(copy)
-        return None
+        return self._turn(request.copy)
 
     @asynccontextmanager
     async def _turn(self, copy: str) -> AsyncIterator[None]:

@@ -7,18 +7,24 @@ import logging
 import os
 import socket
 import sys
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import wraps
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
-from gary.core.io.io_requests import AddressRequest
+from gary.core.io.io_requests import IoFailure
+from gary.daemon.io_failures import fails_with
 from gary.network import neighbours
 from gary.network.base import NetworkFailed
 from gary.network.conntrack import delete_early_flows
 from gary.network.host_addresses import HostAddress, Ip, Link, add_floating, host_addresses, links, remove_floating
+
+R = TypeVar("R")
+T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
 
@@ -28,38 +34,38 @@ _THREADS = ThreadPoolExecutor(32, thread_name_prefix="address")
 """A renewal must not wait in the default pool, whose threads may all be waiting for a disk."""
 
 
-async def answer(request: AddressRequest[Any]) -> object:
-    """Raises ``NetworkFailed``."""
-    try:
-        return await asyncio.get_running_loop().run_in_executor(_THREADS, execute, request)
-    except PermissionError as error:
-        raise NetworkFailed("the agent has no permission to configure this host's network: run it as root") from error
-    except OSError as error:
-        raise NetworkFailed(
-            f"cannot configure the address: {os.strerror(error.errno) if error.errno else error}"
-        ) from error
+def _in_thread(work: Callable[[R], T]) -> Callable[[R], Awaitable[T | IoFailure]]:
+    """Make a handler of the blocking function ``work``."""
+
+    @fails_with(NetworkFailed, OSError, describe=_describe)
+    @wraps(work)
+    async def handle(request: R) -> T:
+        return await asyncio.get_running_loop().run_in_executor(_THREADS, work, request)
+
+    return handle
 
 
-def execute(request: AddressRequest[Any]) -> object:
-    """Execute a request in the calling thread. Raises ``NetworkFailed`` or ``OSError``."""
-    present = host_addresses()
-    match request:
-        case HoldAddress():
-            return _hold(request, present)
-        case CheckAddress(address, is_on_lan):
-            return _check(ip_address(address), present, is_on_lan=is_on_lan)
-    assert isinstance(request, ReleaseAddress)
-    for each in _floating(ip_address(request.address), present):
+def _describe(error: Exception) -> str:
+    if isinstance(error, PermissionError):
+        return "the agent has no permission to configure this host's network: run it as root"
+    if isinstance(error, OSError):
+        return f"cannot configure the address: {os.strerror(error.errno) if error.errno else error}"
+    return str(error)
+
+
+@_in_thread
+def release(request: ReleaseAddress) -> None:
+    for each in _floating(ip_address(request.address), host_addresses()):
         remove_floating(each)
-    return None
 
 
 def _floating(ip: Ip, present: list[HostAddress]) -> list[HostAddress]:
     return [each for each in present if each.ip == ip and each.is_floating]
 
 
-def _hold(request: HoldAddress, present: list[HostAddress]) -> HoldResult:
-    ip = ip_address(request.address)
+@_in_thread
+def hold(request: HoldAddress) -> HoldResult:
+    ip, present = ip_address(request.address), host_addresses()
     if not request.is_on_lan:
         # A provider's guide may have told the operator to configure the address on every host.
         if not any(each.ip == ip and not each.is_floating for each in present):
@@ -94,9 +100,11 @@ def _put(ip: Ip, device: int, lifetime_s: int, present: list[HostAddress]) -> No
             _log.warning("cannot delete the conntrack entries of %s, so some clients may be refused: %s", ip, error)
 
 
-def _check(ip: Ip, present: list[HostAddress], *, is_on_lan: bool) -> str:
+@_in_thread
+def check(request: CheckAddress) -> str:
+    ip, present = ip_address(request.address), host_addresses()
     lan = links(present)
-    if not is_on_lan or (link := _link_of(ip, lan)) is None:
+    if not request.is_on_lan or (link := _link_of(ip, lan)) is None:
         return ""
     if reason := _reserved(ip, link, present):
         return reason

@@ -12,10 +12,10 @@ from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.io.data_requests import DataOwner, FindData
-from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import covered_targets
+from gary.daemon.io_failures import fails_with
 from gary.daemon.live_import import Importer, Original, check_parents, measured, size_of
 from gary.daemon.live_mounts import LiveMounts, owner_of, remove_helper_volumes
 from gary.daemon.snapshot_host import SnapshotHost
@@ -23,12 +23,13 @@ from gary.data import paths
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, Origin
-from gary.data.snapshots import HeldSnapshot, Store
+from gary.data.snapshots import HeldSnapshot, Store, StoreContents
 from gary.data.store_directory import DATA, StoreDirectory, reading
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.spec import Mount, MountType
 
+_handler = fails_with(DataError, RuntimeFailure, OSError, describe=paths.describe)
 _log = logging.getLogger("gary")
 
 
@@ -40,42 +41,42 @@ class LiveHost:
         self._importer = Importer(config, host)
         self._turns: WeakValueDictionary[Store, asyncio.Lock] = WeakValueDictionary()
 
-    async def answer(self, request: ReserveSpace | ImportData | ExportData) -> object:
-        """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
-        try:
-            async with self._opened(request.store) as directory:
-                match request:
-                    case ReserveSpace(_, owner, mounts):
-                        await asyncio.to_thread(directory.disk.make_room, await self._importer.prepare(owner, mounts))
-                    case ImportData():
-                        await self._import(directory, request)
-                    case ExportData(_, owner, owned):
-                        await self._importer.export(await _live(directory), owner, owned)
-                return await asyncio.to_thread(directory.contents)
-        except (DataError, RuntimeFailure, OSError) as error:
-            return IoFailure(paths.describe(error))
+    @_handler
+    async def reserve_space(self, request: ReserveSpace) -> StoreContents:
+        async with self._opened(request.store) as directory:
+            size_bytes = await self._importer.prepare(request.owner, request.mounts)
+            await asyncio.to_thread(directory.disk.make_room, size_bytes)
+            return await asyncio.to_thread(directory.contents)
 
-    async def find(self, request: FindData, snapshot: HeldSnapshot) -> tuple[FoundData, ...] | IoFailure:
+    @_handler
+    async def import_data(self, request: ImportData) -> StoreContents:
+        async with self._opened(request.store) as directory:
+            await self._import(directory, request)
+            return await asyncio.to_thread(directory.contents)
+
+    @_handler
+    async def export_data(self, request: ExportData) -> StoreContents:
+        async with self._opened(request.store) as directory:
+            await self._importer.export(await _live(directory), request.owner, request.owned)
+            return await asyncio.to_thread(directory.contents)
+
+    @_handler
+    async def find(self, request: FindData, snapshot: HeldSnapshot) -> tuple[FoundData, ...]:
         """Execute a ``FindData`` request for a snapshot."""
         owner = request.owner
-        try:
-            async with self._reading(snapshot) as data:
-                anonymous = (
-                    mount
-                    for mount in (entry.mount for entry in await asyncio.to_thread(data.filled))
-                    if mount.kind is DataKind.ANONYMOUS and mount.slot in owner.services
-                    if mount.name not in covered_targets(owner.application, owner.services[mount.slot])
-                )
-                return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
-        except (DataError, OSError) as error:
-            return IoFailure(paths.describe(error))
+        async with self._reading(snapshot) as data:
+            anonymous = (
+                mount
+                for mount in (entry.mount for entry in await asyncio.to_thread(data.filled))
+                if mount.kind is DataKind.ANONYMOUS and mount.slot in owner.services
+                if mount.name not in covered_targets(owner.application, owner.services[mount.slot])
+            )
+            return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
 
-    async def find_exported(self, request: FindExported) -> tuple[ExportedData, ...] | IoFailure:
-        try:
-            async with self._reading(HeldSnapshot(request.store, request.name)) as data:
-                return await self._importer.find_exported(data, request.owner)
-        except (DataError, RuntimeFailure, OSError) as error:
-            return IoFailure(paths.describe(error))
+    @_handler
+    async def find_exported(self, request: FindExported) -> tuple[ExportedData, ...]:
+        async with self._reading(HeldSnapshot(request.store, request.name)) as data:
+            return await self._importer.find_exported(data, request.owner)
 
     @asynccontextmanager
     async def path_in(self, snapshot: HeldSnapshot, mount: DataMount) -> AsyncIterator[Path]:

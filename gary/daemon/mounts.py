@@ -17,6 +17,7 @@ from gary.core.host.host_policy import Policy
 from gary.core.io.io_requests import IoFailure
 from gary.core.path_search import HIDDEN, Search
 from gary.daemon.host_access import check_paths
+from gary.daemon.io_failures import fails_with
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
 from gary.mounts.retention import retained_fingerprints
@@ -28,13 +29,13 @@ if TYPE_CHECKING:
     from gary.daemon.mounted_file_watch import ModeWatch
     from gary.mounts.write_secrets_and_files import HostFiles
 
-FilesRequest = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
 LivePaths = Callable[[StartRequest], Awaitable[Mapping[str, Path]]]
 """Returns the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
 
 MOUNT_THREADS_MAX = 3
 """The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
 
+_handler = fails_with(MountError, RuntimeFailure, OSError)
 _log = logging.getLogger(__name__)
 
 
@@ -63,39 +64,9 @@ class Files:
         if self._watch is not None:
             await self._watch.close()
 
-    async def answer(self, request: FilesRequest, live_paths: LivePaths | None = None) -> object:
-        """Execute a request about mounted files, and return its result or an ``IoFailure`` for ``Agent.answered``.
-
-        ``live_paths`` is needed to prepare the mounts of a container with replicated data.
-        """
-        try:
-            match request:
-                case PrepareMounts():
-                    return await self._prepare_mounts(request, live_paths)
-                case CountUnpacked(deployment):
-                    return self._host.unpacked(deployment)
-                case GuardFiles(deployment, fingerprint, service):
-                    self._guard(deployment, fingerprint, service)
-                    await self._restore(deployment, fingerprint, service)
-                case Search():
-                    return await self._search(request)
-                case KeepFiles(needed):
-                    self._needed = dict(needed)
-                    await self._remove_unused()
-        except (MountError, RuntimeFailure, OSError) as error:
-            return IoFailure(str(error))
-        return None
-
-    @cached_property
-    def _host(self) -> HostFiles:
-        """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
-        from gary.mounts.write_secrets_and_files import HostFiles
-        from gary.transfer.blob_store import Store
-
-        free_bytes = self._config.disk_free_mb * 10**6
-        return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
-
-    async def _prepare_mounts(self, request: PrepareMounts, live_paths: LivePaths | None) -> tuple[Mount, ...]:
+    @_handler
+    async def prepare(self, request: PrepareMounts, live_paths: LivePaths | None = None) -> tuple[Mount, ...]:
+        """``live_paths`` is needed for a container with replicated data."""
         from gary.mounts.write_secrets_and_files import plain_mount
 
         deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
@@ -113,6 +84,44 @@ class Files:
             )
             self._guard(deployment, fingerprint, service)
             return mounts
+
+    @_handler
+    async def count_unpacked(self, request: CountUnpacked) -> Mapping[str, int]:
+        return self._host.unpacked(request.deployment)
+
+    @_handler
+    async def guard(self, request: GuardFiles) -> None:
+        self._guard(request.deployment, request.fingerprint, request.service)
+        await self._restore(request.deployment, request.fingerprint, request.service)
+
+    @_handler
+    async def search(self, request: Search) -> tuple[str, ...] | IoFailure:
+        from gary.mounts.search import search
+
+        try:
+            async with self._search_lock:
+                found = await asyncio.to_thread(search, request)
+        except OSError as error:
+            return IoFailure(str(error.strerror))  # Omit the path: this node may not be a member of the deployment.
+        try:
+            is_mountable = all([await self.is_local(name) for name in self._runtimes])
+        except RuntimeFailure:
+            is_mountable = True  # The data still exists while the engine is down.
+        return found if is_mountable else (HIDDEN,) * len(found)
+
+    @_handler
+    async def keep(self, request: KeepFiles) -> None:
+        self._needed = dict(request.needed)
+        await self._remove_unused()
+
+    @cached_property
+    def _host(self) -> HostFiles:
+        """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
+        from gary.mounts.write_secrets_and_files import HostFiles
+        from gary.transfer.blob_store import Store
+
+        free_bytes = self._config.disk_free_mb * 10**6
+        return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
 
     def _guard(self, deployment: str, fingerprint: str, service: Service) -> None:
         from gary.daemon.mounted_file_watch import ModeWatch
@@ -132,20 +141,6 @@ class Files:
                 await self._restore(deployment, fingerprint, service)
             except (MountError, OSError) as error:
                 _log.warning("%s: %s", service.name, error)
-
-    async def _search(self, request: Search) -> object:
-        from gary.mounts.search import search
-
-        try:
-            async with self._search_lock:
-                found = await asyncio.to_thread(search, request)
-        except OSError as error:
-            return IoFailure(str(error.strerror))  # Omit the path: this node may not be a member of the deployment.
-        try:
-            is_mountable = all([await self.is_local(name) for name in self._runtimes])
-        except RuntimeFailure:
-            is_mountable = True  # The data still exists while the engine is down.
-        return found if is_mountable else (HIDDEN,) * len(found)
 
     async def is_local(self, name: str) -> bool:
         """Whether the runtime ``name`` sees the same file system as the agent.

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
 
 from gary.child_processes import start_module
-from gary.core.io.io_requests import IoFailure, NotificationRequest
-from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, SendMessage
+from gary.core.io.io_requests import IoFailure
+from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, MeasureDisks, SendMessage
+from gary.daemon.io_failures import fails_with
 from gary.runtime.base import CheckedRuntime, ContainerRuntime
 
 PROCESSES_MAX = 16
@@ -37,17 +37,19 @@ class Notifications:
         for name in LIBRARIES:
             find_spec(name)  # This pins its code without loading it, so that messages still go out during an upgrade.
 
-    async def answer(self, request: NotificationRequest[Any]) -> object:
-        if isinstance(request, CheckUrl):
-            return await self._run({"action": "check", **asdict(request)})
-        if isinstance(request, SendMessage):
-            error = await self._run({"action": "send", "is_heartbeat": request.message is None, **asdict(request)})
-            return IoFailure(error) if error and isinstance(error, str) else error or None
+    async def check_url(self, request: CheckUrl) -> str | IoFailure:
+        return await self._run({"action": "check", **asdict(request)})
+
+    async def send(self, request: SendMessage) -> IoFailure | None:
+        error = await self._run({"action": "send", "is_heartbeat": request.message is None, **asdict(request)})
+        if isinstance(error, IoFailure):
+            return error
+        return IoFailure(error) if error else None
+
+    @fails_with(OSError)
+    async def measure_disks(self, request: MeasureDisks) -> list[DiskSpace]:
         roots = (each.data_root for each in self._runtimes.values() if isinstance(each, CheckedRuntime))
-        try:
-            return await asyncio.to_thread(_measure, [self._state_dir, *map(Path, filter(None, roots))])
-        except OSError as failure:
-            return IoFailure(str(failure))
+        return await asyncio.to_thread(_measure, [self._state_dir, *map(Path, filter(None, roots))])
 
     async def _run(self, job: Mapping[str, object]) -> str | IoFailure:
         """Return the notifier's error, or an empty string. Its stderr is dropped, because it may contain the URL."""

@@ -4,30 +4,43 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from typing import Any
 
-from gary.core.io.io_requests import ProjectRequest
-from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
+from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
+from gary.daemon.io_failures import fails_with
 from gary.other_containers import EngineSurvey
 from gary.runtime.base import ContainerRuntime
+from gary.runtime.errors import RuntimeFailure
 from gary.runtime.projects import ProjectRuntime
 
+_handler = fails_with(RuntimeFailure)
 
-async def answer(request: ProjectRequest[Any], runtimes: Iterable[ContainerRuntime]) -> EngineSurvey | None:
-    """Raises ``RuntimeFailure``. A host without a container engine has nothing to find."""
-    projects = next((runtime.projects() for runtime in runtimes if isinstance(runtime, ProjectRuntime)), None)
-    if projects is None:
-        return EngineSurvey()
-    match request:
-        case AdoptVolumes(application, volumes):
-            for slot, names in volumes.items():
-                await projects.adopt(slot, application, names)
-        case StopOthers(containers):
-            stops = (projects.stop(id, service) for id, service in containers.items())
+
+class HostProjects:
+    """A host without a container engine has nothing to find or change."""
+
+    def __init__(self, runtimes: Iterable[ContainerRuntime]) -> None:
+        self._runtime = next((runtime for runtime in runtimes if isinstance(runtime, ProjectRuntime)), None)
+
+    @_handler
+    async def survey(self, request: SurveyEngine) -> EngineSurvey:
+        return EngineSurvey() if self._runtime is None else await self._runtime.projects().survey()
+
+    @_handler
+    async def adopt_volumes(self, request: AdoptVolumes) -> None:
+        if self._runtime is not None:
+            projects = self._runtime.projects()
+            for slot, names in request.volumes.items():
+                await projects.adopt(slot, request.application, names)
+
+    @_handler
+    async def stop_others(self, request: StopOthers) -> None:
+        if self._runtime is not None:
+            projects = self._runtime.projects()
+            stops = (projects.stop(id, service) for id, service in request.containers.items())
             for error in filter(None, await asyncio.gather(*stops, return_exceptions=True)):
                 raise error
-        case RemoveNetworks(project, subnets):
-            await projects.remove_networks(project, subnets)
-        case _:
-            return await projects.survey()
-    return None
+
+    @_handler
+    async def remove_networks(self, request: RemoveNetworks) -> None:
+        if self._runtime is not None:
+            await self._runtime.projects().remove_networks(request.project, request.subnets)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from gary.config import AgentConfig
-from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import (
     CheckStore,
     CloseStore,
@@ -21,7 +21,6 @@ from gary.core.io.snapshot_requests import (
     PullSnapshot,
     RemoveStore,
     ScrubSnapshot,
-    SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
     WatchStore,
@@ -29,11 +28,12 @@ from gary.core.io.snapshot_requests import (
 from gary.daemon.change_watch import ChangeWatch
 from gary.daemon.content import HostContent
 from gary.daemon.image_shrinking import keep_small
+from gary.daemon.io_failures import fails_with
 from gary.daemon.write_check import write_error
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox_check import check_receiving
-from gary.data.snapshots import PulledSnapshot, Store, StoreContents, WriteCheck
+from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubStep, Store, StoreContents, WriteCheck
 from gary.data.store_directory import StoreDirectory
 from gary.data.store_disks import ImageDisk
 from gary.data.stores import Stores
@@ -48,6 +48,7 @@ _CHECKS_AT_ONCE = 32
 RESUME_S_MAX = 900.0
 """How long an interrupted pull keeps its processes and what it has received."""
 
+_handler = fails_with(DataError, TransferFailed, OSError, describe=paths.describe)
 _log = logging.getLogger(__name__)
 
 
@@ -100,44 +101,88 @@ class SnapshotHost:
             await check_receiving()
             self._can_receive = True
 
-    async def answer(self, request: SnapshotRequest | ListStores) -> object:
+    @_handler
+    async def list_stores(self, request: ListStores) -> tuple[ListedStore, ...]:
+        return tuple(await asyncio.to_thread(self._stores.listed))
+
+    @_handler
+    async def open_store(self, request: OpenStore) -> StoreContents:
+        def set_size(directory: StoreDirectory) -> None:
+            directory.disk.sizes[directory.path] = request.size_bytes
+
+        return await self._change(request.store, set_size)
+
+    @_handler
+    async def check_store(self, request: CheckStore) -> WriteCheck:
+        return await asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, request.store)
+
+    @_handler
+    async def watch_store(self, request: WatchStore) -> bool:
+        return await self._changes.wait(self._stores.find(request.store), request.name, request.duration_s)
+
+    @_handler
+    async def close_store(self, request: CloseStore) -> None:
+        await self._drop_all(request.store, in_image=True)
+        await asyncio.to_thread(self._close, request.store)
+
+    @_handler
+    async def remove_store(self, request: RemoveStore) -> None:
+        await self._drop_all(request.store)
+        await asyncio.to_thread(self._stores.remove, request.store)
+
+    @_handler
+    async def take(self, request: TakeSnapshot) -> StoreContents:
+        return await self._change(request.store, lambda directory: _take(directory, request))
+
+    @_handler
+    async def start_from(self, request: StartFromSnapshot) -> StoreContents:
+        await self._drop_all(request.store)
+        return await self._change(request.store, lambda directory: directory.start_from(request.name))
+
+    @_handler
+    async def discard_live(self, request: DiscardLiveData) -> StoreContents:
+        return await self._change(request.store, StoreDirectory.discard_live)
+
+    @_handler
+    async def delete(self, request: DeleteSnapshots) -> StoreContents:
+        return await self._change(request.store, lambda directory: directory.delete(request.names))
+
+    @_handler
+    async def offer(self, request: OfferSnapshot) -> Ticket | None:
+        offer = await asyncio.to_thread(lambda: _offer_of(self._stores.find(request.store), request))
+        tls = self._content.credentials
+        admit = Admit(request.store.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
+        return (await self._content.open_cache().ask_worker(admit)).ticket
+
+    @_handler
+    async def pull(self, request: PullSnapshot) -> PulledSnapshot | Interruption:
+        directory = await self.open(request.store)
         try:
-            return await self._answer(request)
+            transferred_bytes = await self._pull(directory, request)
         except Interrupted as error:
             return Interruption(str(error), error.received_bytes)
-        except (DataError, TransferFailed, OSError) as error:
-            return IoFailure(paths.describe(error))
+        return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
 
-    async def _answer(self, request: SnapshotRequest | ListStores) -> object:
-        if isinstance(request, ListStores):
-            return tuple(await asyncio.to_thread(self._stores.listed))
-        if isinstance(request, RemoveStore | CloseStore | StartFromSnapshot):
-            await self._drop_all(request.store, in_image=isinstance(request, CloseStore))
-        if isinstance(request, RemoveStore):
-            return await asyncio.to_thread(self._stores.remove, request.store)
-        if isinstance(request, CheckStore):
-            return await asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, request.store)
-        if isinstance(request, WatchStore):
-            return await self._changes.wait(self._stores.find(request.store), request.name, request.duration_s)
-        if isinstance(request, CloseStore):
-            return await asyncio.to_thread(self._close, request.store)
-        if isinstance(request, OfferSnapshot):
-            return await self._offer(request)
+    @_handler
+    async def scrub(self, request: ScrubSnapshot) -> ScrubStep:
         directory = await self.open(request.store)
-        match request:
-            case ScrubSnapshot(_, name, cursor, now_s, is_newest):
-                return await asyncio.to_thread(
-                    directory.scrub,
-                    name,
-                    cursor,
-                    now_s,
-                    is_newest=is_newest,
-                    disk_error=lambda: self._check(request.store).error,
-                )
-            case PullSnapshot():
-                transferred_bytes = await self._pull(directory, request)
-                return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
-        return await asyncio.to_thread(_change, directory, request)
+        return await asyncio.to_thread(
+            directory.scrub,
+            request.name,
+            request.cursor,
+            request.now_s,
+            is_newest=request.is_newest,
+            disk_error=lambda: self._check(request.store).error,
+        )
+
+    async def _change(self, store: Store, change: Callable[[StoreDirectory], None]) -> StoreContents:
+        directory = await self.open(store)
+
+        def change_and_list() -> StoreContents:
+            change(directory)
+            return directory.contents()
+
+        return await asyncio.to_thread(change_and_list)
 
     def _check(self, store: Store) -> WriteCheck:
         directory = self._stores.find(store)
@@ -149,12 +194,6 @@ class SnapshotHost:
     def _close(self, store: Store) -> None:
         if self._check(store).needs_remount:  # Another store in the same image may have asked first.
             self._stores.unmount(store)
-
-    async def _offer(self, request: OfferSnapshot) -> Ticket | None:
-        offer = await asyncio.to_thread(lambda: _offer_of(self._stores.find(request.store), request))
-        tls = self._content.credentials
-        admit = Admit(request.store.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
-        return (await self._content.open_cache().ask_worker(admit)).ticket
 
     async def _pull(self, directory: StoreDirectory, request: PullSnapshot) -> int:
         pull, resumes = self._interrupted.get(request.store), False
@@ -221,21 +260,6 @@ class SnapshotHost:
             pull.expiry.cancel()
         pull.expiry, pull.dropping = None, pull.dropping or asyncio.create_task(drop())
         return pull.dropping
-
-
-def _change(directory: StoreDirectory, request: SnapshotRequest) -> StoreContents:
-    match request:
-        case OpenStore(_, size_bytes):
-            directory.disk.sizes[directory.path] = size_bytes
-        case TakeSnapshot():
-            _take(directory, request)
-        case StartFromSnapshot(_, name):
-            directory.start_from(name)
-        case DiscardLiveData():
-            directory.discard_live()
-        case DeleteSnapshots(_, names):
-            directory.delete(names)
-    return directory.contents()
 
 
 def _take(directory: StoreDirectory, request: TakeSnapshot) -> None:

@@ -151,7 +151,7 @@ def test_an_agent_with_a_receiver_still_sends_messages_after_an_upgrade(installe
             """,
             f"""
             message = SendMessage("json://127.0.0.1:{hook.port}/", Message("node-1 is down", "Run: gary nodes", True))
-            sys.exit(asyncio.run(sender.answer(message)))
+            sys.exit(asyncio.run(sender.send(message)))
             """,
         )
     assert hook.find("node-1 is down"), ended.stderr

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from gary.core.io.data_requests import DataOwner
-from gary.core.io.io_requests import DataIoRequest
+from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId
@@ -58,7 +58,7 @@ class Reading(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class ListSnapshots(DataIoRequest[tuple[Snapshot, ...]]):
+class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
     """Request to list Gary's snapshots. With ``may_create``, the repository is created if restic finds none."""
 
     access: Access
@@ -66,14 +66,14 @@ class ListSnapshots(DataIoRequest[tuple[Snapshot, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class HasRepository(DataIoRequest[bool]):
+class HasRepository(IoRequest[bool]):
     """Request to open the repository. The result is False only if the backend answers that there is none."""
 
     access: Access
 
 
 @dataclass(frozen=True, slots=True)
-class CheckRepository(DataIoRequest[str]):
+class CheckRepository(IoRequest[str]):
     """Request to check the repository's structure, and to read one of ``subsets`` parts of its data, counted from 1.
 
     The result describes the damage, and is empty if there is none.
@@ -85,7 +85,7 @@ class CheckRepository(DataIoRequest[str]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveData(DataIoRequest[Saved]):
+class SaveData(IoRequest[Saved]):
     """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
 
     It waits for a locked repository, but only briefly if services are stopped. Replicated data is read from
@@ -102,7 +102,7 @@ class SaveData(DataIoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveDump(DataIoRequest[Saved]):
+class SaveDump(IoRequest[Saved]):
     """Request to save the output of ``command`` in a container. It fails unless the command prints and succeeds."""
 
     access: Access
@@ -113,7 +113,7 @@ class SaveDump(DataIoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveContent(DataIoRequest[Saved]):
+class SaveContent(IoRequest[Saved]):
     """Request to save images and uploaded files. It fails unless the content store has all of them."""
 
     access: Access
@@ -122,14 +122,14 @@ class SaveContent(DataIoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveManifest(DataIoRequest[Saved]):
+class SaveManifest(IoRequest[Saved]):
     access: Access
     tags: tuple[str, ...]
     manifest: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetSnapshots(DataIoRequest[None]):
+class ForgetSnapshots(IoRequest[None]):
     """Request to remove the snapshots with these full IDs, and the data that only they use."""
 
     access: Access
@@ -137,13 +137,13 @@ class ForgetSnapshots(DataIoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class ReadManifest(DataIoRequest[bytes]):
+class ReadManifest(IoRequest[bytes]):
     access: Access
     snapshot: str
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreContent(DataIoRequest[None]):
+class RestoreContent(IoRequest[None]):
     """Request to put ``contents`` into the content store, durably, from the snapshot of a ``SaveContent``."""
 
     access: Access
@@ -152,7 +152,7 @@ class RestoreContent(DataIoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreData(DataIoRequest[None]):
+class RestoreData(IoRequest[None]):
     """Request to fill the staging area that a ``PrepareCopy`` with the job's ID has created, and to flush it to disk.
 
     ``sources`` has the snapshot of each mount, and the path in it.
@@ -163,7 +163,7 @@ class RestoreData(DataIoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class LoadDump(DataIoRequest[None]):
+class LoadDump(IoRequest[None]):
     """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed."""
 
     access: Access
@@ -174,32 +174,14 @@ class LoadDump(DataIoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class MeasureJob(DataIoRequest[int]):
+class MeasureJob(IoRequest[int]):
     """Request for the percentage that the job's running requests have done, or 0. It is quick and never fails."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
-class EndJob(DataIoRequest[None]):
+class EndJob(IoRequest[None]):
     """Request to make the job's running requests fail, and to delete its temporary files. It never fails."""
 
     job: str
-
-
-BackupRequest = (
-    ListSnapshots
-    | HasRepository
-    | CheckRepository
-    | SaveData
-    | SaveDump
-    | SaveContent
-    | SaveManifest
-    | ForgetSnapshots
-    | ReadManifest
-    | RestoreContent
-    | RestoreData
-    | LoadDump
-    | MeasureJob
-    | EndJob
-)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from gary.core.io.io_requests import DataIoRequest
+from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId, NodeId, Slot
@@ -32,7 +32,7 @@ class DataOwner:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckDataHost(DataIoRequest[int]):
+class CheckDataHost(IoRequest[int]):
     """Request to check that this host can copy data. Returns the free bytes for volumes, less the host's reserve.
 
     It fails, and names the fix, if a program is missing or the sandbox does not work. It also fails if the engine does
@@ -41,7 +41,7 @@ class CheckDataHost(DataIoRequest[int]):
 
 
 @dataclass(frozen=True, slots=True)
-class CheckReplicationHost(DataIoRequest[tuple[str, ...]]):
+class CheckReplicationHost(IoRequest[tuple[str, ...]]):
     """Request for the reasons why this host cannot keep replicated data, such as missing packages. It never fails."""
 
 
@@ -54,12 +54,12 @@ class Feature(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class TryFeatures(DataIoRequest[tuple[tuple[Feature, str], ...]]):
+class TryFeatures(IoRequest[tuple[tuple[Feature, str], ...]]):
     """Request for the features that do not work on this host, each with the cause. It never fails."""
 
 
 @dataclass(frozen=True, slots=True)
-class FindData(DataIoRequest[tuple[FoundData, ...]]):
+class FindData(IoRequest[tuple[FoundData, ...]]):
     """Request to find and measure ``mounts``, and the anonymous volumes of the owner's slots, sorted by mount.
 
     It fails if one of ``mounts`` is missing or cannot be copied, or if a running container of another slot, application
@@ -73,7 +73,7 @@ class FindData(DataIoRequest[tuple[FoundData, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class OfferData(DataIoRequest[Ticket]):
+class OfferData(IoRequest[Ticket]):
     """Request for a ticket with which the target may read ``data``, and nothing else.
 
     With ``is_final``, it fails if the engine has any running container that uses the data. ``ticket_owner`` names the
@@ -88,7 +88,7 @@ class OfferData(DataIoRequest[Ticket]):
 
 
 @dataclass(frozen=True, slots=True)
-class PrepareCopy(DataIoRequest[None]):
+class PrepareCopy(IoRequest[None]):
     """Request to check that this host can take ``data``, and to create the staging area unless it exists.
 
     It fails if space is short, if the node's policy forbids a path, or if another path or external volume that the
@@ -105,7 +105,7 @@ class PrepareCopy(DataIoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class CopyData(DataIoRequest[Interruption | None]):
+class CopyData(IoRequest[Interruption | None]):
     """Request to make the staging area equal to the source's data, including deletions, and to flush it to disk.
 
     With ``is_final``, the contents of all files are compared, and a file that vanishes is an error.
@@ -118,14 +118,14 @@ class CopyData(DataIoRequest[Interruption | None]):
 
 
 @dataclass(frozen=True, slots=True)
-class CountCopied(DataIoRequest[int]):
+class CountCopied(IoRequest[int]):
     """Request for the bytes that the running ``CopyData`` has handled so far. It is quick and never fails."""
 
     copy: str
 
 
 @dataclass(frozen=True, slots=True)
-class SwitchToCopy(DataIoRequest[tuple[str, ...]]):
+class SwitchToCopy(IoRequest[tuple[str, ...]]):
     """Request to put the staged data where the services mount it, durably. It repeats the checks for existing data.
 
     Earlier copies are set aside. Returns their new volume names and paths.
@@ -135,7 +135,7 @@ class SwitchToCopy(DataIoRequest[tuple[str, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class KeepCopies(DataIoRequest[None]):
+class KeepCopies(IoRequest[None]):
     """Request to end all copies except ``copies``: their tickets, running transfers and staging areas.
 
     The requests that read or replace a volume also protect it from the engine's prune. That ends too, except for the
@@ -147,6 +147,3 @@ class KeepCopies(DataIoRequest[None]):
 
     copies: frozenset[str]
     held: frozenset[tuple[str, str]] = frozenset()
-
-
-DataRequest = CheckDataHost | FindData | OfferData | PrepareCopy | CopyData | CountCopied | SwitchToCopy | KeepCopies

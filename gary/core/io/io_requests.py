@@ -26,12 +26,6 @@ class IoRequest(Generic[T_co]):
     __slots__ = ()
 
 
-class DataIoRequest(IoRequest[T_co]):
-    """Base class of the requests about volume data, snapshots and backups. Their modules are loaded on first use."""
-
-    __slots__ = ()
-
-
 class AddressRequest(IoRequest[T_co]):
     """Base class of the requests about floating addresses. Their modules are loaded on first use."""
 

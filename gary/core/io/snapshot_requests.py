@@ -10,19 +10,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from gary.core.io.data_requests import DataOwner
-from gary.core.io.io_requests import DataIoRequest
+from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount
 from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents, WriteCheck
 from gary.transfer.base import Interruption, Source, Ticket
 
 
 @dataclass(frozen=True, slots=True)
-class ListStores(DataIoRequest[tuple[ListedStore, ...]]):
+class ListStores(IoRequest[tuple[ListedStore, ...]]):
     """Request to list all stores of this host, without mounting or changing any."""
 
 
 @dataclass(frozen=True, slots=True)
-class OpenStore(DataIoRequest[StoreContents]):
+class OpenStore(IoRequest[StoreContents]):
     """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
 
     It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds while
@@ -35,14 +35,14 @@ class OpenStore(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class CheckStore(DataIoRequest[WriteCheck]):
+class CheckStore(IoRequest[WriteCheck]):
     """Request to write a block through to the store's disk. ``OpenStore`` reports a store that is full or missing."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class WatchStore(DataIoRequest[bool]):
+class WatchStore(IoRequest[bool]):
     """Request to answer True as soon as the live data may differ from the snapshot ``name``.
 
     False means that it was still the same at least ``duration_s`` after the request.
@@ -54,14 +54,14 @@ class WatchStore(DataIoRequest[bool]):
 
 
 @dataclass(frozen=True, slots=True)
-class CloseStore(DataIoRequest[None]):
+class CloseStore(IoRequest[None]):
     """Request to unmount the store's image if it has failed. After an IO error, btrfs needs a new mount to write."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class ReserveSpace(DataIoRequest[StoreContents]):
+class ReserveSpace(IoRequest[StoreContents]):
     """Request to check, while the services still run, that ``ImportData`` can work, and to make room for it."""
 
     store: Store
@@ -70,7 +70,7 @@ class ReserveSpace(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class ImportData(DataIoRequest[StoreContents]):
+class ImportData(IoRequest[StoreContents]):
     """Request to create the live data from this host's ordinary volumes and paths, and to set those aside.
 
     It covers ``mounts`` and the anonymous volumes of the owner's slots. A mount that this host lacks is left out. A
@@ -83,7 +83,7 @@ class ImportData(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class ExportData(DataIoRequest[StoreContents]):
+class ExportData(IoRequest[StoreContents]):
     """Request to copy each mount of the live data to its ordinary volume or path. No container uses the data.
 
     What is there is set aside. The live data stays as it is. ``owner`` lacks the services that were removed.
@@ -112,7 +112,7 @@ class ExportedData:
 
 
 @dataclass(frozen=True, slots=True)
-class FindExported(DataIoRequest[tuple[ExportedData, ...]]):
+class FindExported(IoRequest[tuple[ExportedData, ...]]):
     """Request for the ordinary volumes and paths that this host has for the mounts in the snapshot ``name``."""
 
     store: Store
@@ -126,7 +126,7 @@ def anonymous_volumes_of(slot: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class TakeSnapshot(DataIoRequest[StoreContents]):
+class TakeSnapshot(IoRequest[StoreContents]):
     """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
 
     It fails if the snapshot would be incomplete. ``is_routine``: nothing waits for it, so it may defragment first.
@@ -139,7 +139,7 @@ class TakeSnapshot(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class StartFromSnapshot(DataIoRequest[StoreContents]):
+class StartFromSnapshot(IoRequest[StoreContents]):
     """Request to replace the live data, if any, with a writable copy of a snapshot. No container uses the data."""
 
     store: Store
@@ -147,14 +147,14 @@ class StartFromSnapshot(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class DiscardLiveData(DataIoRequest[StoreContents]):
+class DiscardLiveData(IoRequest[StoreContents]):
     """Request to delete the live data, of which the core has taken a snapshot. No container uses the data."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class DeleteSnapshots(DataIoRequest[StoreContents]):
+class DeleteSnapshots(IoRequest[StoreContents]):
     """Request to delete snapshots. One that is being sent stays, and that is no failure. A crash may undo it."""
 
     store: Store
@@ -162,14 +162,14 @@ class DeleteSnapshots(DataIoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveStore(DataIoRequest[None]):
+class RemoveStore(IoRequest[None]):
     """Request to remove a store and free its disk space. It fails if the store has snapshots or live data."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class OfferSnapshot(DataIoRequest[Ticket]):
+class OfferSnapshot(IoRequest[Ticket]):
     """Request for a ticket with which a member may read the snapshot ``name``, and nothing else.
 
     ``parent``: a snapshot that both hosts have, so that only the differences are sent, or an empty string.
@@ -183,7 +183,7 @@ class OfferSnapshot(DataIoRequest[Ticket]):
 
 
 @dataclass(frozen=True, slots=True)
-class PullSnapshot(DataIoRequest[PulledSnapshot | Interruption]):
+class PullSnapshot(IoRequest[PulledSnapshot | Interruption]):
     """Request to receive the snapshot that ``source`` has offered. A failure leaves the store as it was.
 
     ``size_bytes``: the approximate space that it needs. It is interrupted within seconds if the source stops answering,
@@ -201,7 +201,7 @@ class PullSnapshot(DataIoRequest[PulledSnapshot | Interruption]):
 
 
 @dataclass(frozen=True, slots=True)
-class ScrubSnapshot(DataIoRequest[ScrubStep]):
+class ScrubSnapshot(IoRequest[ScrubStep]):
     """Request to verify a small part of a snapshot on the disk, and to record a result in the store's ``Integrity``.
 
     ``now_s``: the Unix time to record.

@@ -59,7 +59,7 @@ async def api() -> AsyncIterator[Path]:
 
 
 async def ticket_of(content: HostContent, *, to_upload: bool = False) -> Ticket:
-    ticket = await content.answer(IssueTicket(APP, (BLOB,), to_upload))
+    ticket = await content.issue_ticket(IssueTicket(APP, (BLOB,), to_upload))
     assert isinstance(ticket, Ticket)
     return ticket
 
@@ -79,14 +79,14 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
         ticket = await ticket_of(first, to_upload=True)
         sock = await asyncio.to_thread(open_tunnel, path, "member", ticket)
         await asyncio.to_thread(upload, sock, ticket, BLOB, io.BytesIO(DATA), Mock())
-        await first.answer(Keep({APP: ()}))  # The deploy that refers to the blob has not arrived yet.
-        assert await second.answer(Fetch(APP, BLOB, (Source("first", "127.0.0.1", await ticket_of(first)),))) is None
+        await first.keep(Keep({APP: ()}))  # The deploy that refers to the blob has not arrived yet.
+        assert await second.fetch(Fetch(APP, BLOB, (Source("first", "127.0.0.1", await ticket_of(first)),))) is None
         assert second.counters["received_bytes"] == len(DATA)
-        assert await second.answer(Find(OTHER, BLOB)) == Presence()
+        assert await second.find(Find(OTHER, BLOB)) == Presence()
         for needed, presence in (((BLOB,), STORED), (None, STORED), ((), Presence())):
-            await second.answer(Keep({APP: needed}))
-            assert await second.answer(Find(APP, BLOB)) == presence
-        await first.answer(Keep({}))
+            await second.keep(Keep({APP: needed}))
+            assert await second.find(Find(APP, BLOB)) == presence
+        await first.keep(Keep({}))
         assert not list((tmp_path / "1/content").iterdir())
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
@@ -94,11 +94,11 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
 async def test_a_revoked_ticket_is_refused_by_the_worker_process(tmp_path: Path) -> None:
     Host(tmp_path / "content").holding(DATA)
     async with node(tmp_path) as first, node(tmp_path / "2") as second:
-        kept, revoked = await ticket_of(first), await first.answer(IssueTicket(APP, (BLOB,), owner="expelled"))
+        kept, revoked = await ticket_of(first), await first.issue_ticket(IssueTicket(APP, (BLOB,), owner="expelled"))
         assert isinstance(revoked, Ticket)
-        await first.answer(RevokeTickets(APP, "expelled"))
-        assert "ticket is unknown" in str(await second.answer(Fetch(APP, BLOB, (Source("1", "127.0.0.1", revoked),))))
-        assert await second.answer(Fetch(APP, BLOB, (Source("1", "127.0.0.1", kept),))) is None
+        await first.revoke_tickets(RevokeTickets(APP, "expelled"))
+        assert "ticket is unknown" in str(await second.fetch(Fetch(APP, BLOB, (Source("1", "127.0.0.1", revoked),))))
+        assert await second.fetch(Fetch(APP, BLOB, (Source("1", "127.0.0.1", kept),))) is None
 
 
 async def test_a_tunnel_only_reaches_live_transfer_workers() -> None:
@@ -141,14 +141,14 @@ async def test_a_killed_worker_fails_its_fetch_and_the_next_worker_resumes_and_e
     request = Fetch(APP, BLOB, (first.source(BLOB),))
     async with node(tmp_path / "2") as second, asyncio.timeout(120):
         with first.halfway(DATA):
-            fetch = asyncio.create_task(second.answer(request))
-            while await second.answer(Find(APP, BLOB)) != Presence(stored_bytes=len(DATA) // 2):
+            fetch = asyncio.create_task(second.fetch(request))
+            while await second.find(Find(APP, BLOB)) != Presence(stored_bytes=len(DATA) // 2):
                 await asyncio.wait({fetch}, timeout=0.01)
             (worker,) = children() - before
             os.kill(worker, signal.SIGKILL)
             assert isinstance(await fetch, IoFailure)
         first.holding(DATA)
-        assert await second.answer(request) is None
+        assert await second.fetch(request) is None
         assert first.counters["sent_bytes"] == len(DATA)
         await asyncio.to_thread(until, lambda: not second.gauges()["couriers"])
     first.server.keep(())
@@ -158,8 +158,8 @@ async def test_a_killed_worker_fails_its_fetch_and_the_next_worker_resumes_and_e
 async def test_a_node_without_transfers_writes_starts_and_removes_nothing(tmp_path: Path) -> None:
     engine = engine_with_all_images()
     async with node(tmp_path / "1", engine) as content:
-        assert await content.answer(Find(APP, Built(b"").image)) == Presence(is_loaded=True)
-        await content.answer(Keep({}))
+        assert await content.find(Find(APP, Built(b"").image)) == Presence(is_loaded=True)
+        await content.keep(Keep({}))
         assert not any(content.counters.values())
     assert not list((tmp_path / "1").iterdir())
     engine.keep_images.assert_not_called()
@@ -177,20 +177,20 @@ async def test_tags_are_released_only_when_an_image_is_dropped_or_a_cleanup_repe
             ({OTHER: None}, 3),
             ({APP: (second,)}, 4),
         ):
-            await content.answer(Keep(needed))
+            await content.keep(Keep(needed))
             assert engine.release_images.call_count == calls, needed
 
 
 async def test_no_image_is_removed_while_needs_are_unknown_or_its_deploy_is_pending(tmp_path: Path) -> None:
     engine, image = engine_with_all_images(), Built(b"").image
     async with node(tmp_path, engine) as content:
-        await content.answer(Pull(APP, image))
-        await content.answer(Keep({APP: (), OTHER: None}))
+        await content.pull(Pull(APP, image))
+        await content.keep(Keep({APP: (), OTHER: None}))
         engine.keep_images.assert_not_called()
-        await content.answer(Keep({APP: ()}))
+        await content.keep(Keep({APP: ()}))
         engine.keep_images.assert_called_with([image])
     async with node(tmp_path, engine) as restarted:
-        await restarted.answer(Keep({}))
+        await restarted.keep(Keep({}))
         engine.keep_images.assert_called_with([])
 
 
@@ -210,7 +210,7 @@ async def test_the_store_drops_a_loaded_image_if_it_is_public_or_disk_space_is_l
     engine.has_image.return_value = is_loaded
     host = Host(tmp_path / "content").holding(*built.blobs.values())
     async with node(tmp_path, engine, disk_free_mb=free_mb) as content:
-        await content.answer(Keep({APP: (built.image,)}))
+        await content.keep(Keep({APP: (built.image,)}))
         assert not content.counters["couriers_started"]
     assert len(host.files()) == (2 if stays else 0)
 
@@ -219,7 +219,7 @@ async def test_a_port_in_use_is_an_error_only_if_it_was_configured(tmp_path: Pat
     with socket.create_server(("127.0.0.1", 0)) as neighbour:
         port = neighbour.getsockname()[1]
         async with node(tmp_path, content_port=port) as content:
-            assert f"cannot listen on TCP port {port}" in str(await content.answer(IssueTicket(APP, (BLOB,))))
+            assert f"cannot listen on TCP port {port}" in str(await content.issue_ticket(IssueTicket(APP, (BLOB,))))
         async with node(tmp_path, bind=f"127.0.0.1:{port - 2}", advertise="node.invalid:1") as content:
             assert (await ticket_of(content)).port != port
 

@@ -58,15 +58,15 @@ def test_permissions_are_restored_before_a_start_after_a_restart_and_while_conta
 
     async def run() -> None:
         async with agent(tmp_path) as files:
-            mounts = await files.answer(PREPARE_MOUNTS)
+            mounts = await files.prepare(PREPARE_MOUNTS)
             original = permissions(files)
             damage(files)
             assert permissions(files) != original
-            assert await files.answer(PREPARE_MOUNTS) == mounts
+            assert await files.prepare(PREPARE_MOUNTS) == mounts
             assert permissions(files) == original
         damage(files)
         async with agent(tmp_path) as files:
-            assert await files.answer(GuardFiles("shop", "f1", SERVICE)) is None
+            assert await files.guard(GuardFiles("shop", "f1", SERVICE)) is None
             assert permissions(files) == original
             damage(files)
             async with asyncio.timeout(30):

@@ -26,7 +26,7 @@ def test_a_remote_engine_gets_plain_host_paths_and_no_secrets(tmp_path: Path) ->
 
     def answer(service: Service) -> object:
         files = Files(AgentConfig(tmp_path), {"docker": RemoteRuntime()}, Policy())
-        return asyncio.run(files.answer(PrepareMounts("shop", "f1", "docker", service, frozenset({source}))))
+        return asyncio.run(files.prepare(PrepareMounts("shop", "f1", "docker", service, frozenset({source}))))
 
     plain = (Mount(MountType.BIND, source, "/a"), Mount(MountType.BIND, source, "/b", read_only=True))
     uploaded = tuple(replace(mount, beside="data", payload=Payload.of(b"")) for mount in plain)

@@ -137,10 +137,12 @@ async def test_a_server_that_never_answers_delays_no_other_message_and_its_proce
     with webhook() as inbox, socket.create_server(("127.0.0.1", 0)) as silent:
         sender = Notifications(tmp_path, {}, timeout_s=5.0)
         url = WEB[0].format(port=silent.getsockname()[1])
-        hanging = asyncio.create_task(sender.answer(SendMessage(url, Message(**MESSAGE))))
-        assert await sender.answer(SendMessage(WEB[0].format(port=inbox.port), None)) is None
+        hanging = asyncio.create_task(sender.send(SendMessage(url, Message(**MESSAGE))))
+        assert await sender.send(SendMessage(WEB[0].format(port=inbox.port), None)) is None
         assert ([letter.to for letter in inbox.letters], hanging.done()) == (["/canary"], False)
-        assert await sender.answer(CheckUrl("ftp://canary", is_heartbeat=True)) == "expected a scheme from http, https"
+        assert (
+            await sender.check_url(CheckUrl("ftp://canary", is_heartbeat=True)) == "expected a scheme from http, https"
+        )
         assert await hanging == IoFailure("no response within 5 s")
         silent.settimeout(1.0)
         connection, _ = silent.accept()
@@ -150,5 +152,5 @@ async def test_a_server_that_never_answers_delays_no_other_message_and_its_proce
 
 
 async def test_the_disk_of_the_state_directory_is_measured(tmp_path: Path) -> None:
-    (disk,) = await Notifications(tmp_path, {}).answer(MeasureDisks())
+    (disk,) = await Notifications(tmp_path, {}).measure_disks(MeasureDisks())
     assert (disk.path, 0 < disk.free_bytes < disk.total_bytes) == (str(tmp_path), True)

@@ -31,7 +31,7 @@ _SAVED_AT = "/backup/db/1/volume/shop_data/data"
 async def check(directory: Path) -> None:
     async with host(directory) as here:
         await here.ask(CheckDataHost())
-        problems = await here.data.answer(CheckReplicationHost())
+        problems = await here.io.answer(CheckReplicationHost())
         assert not problems, problems
 
 

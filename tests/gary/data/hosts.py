@@ -16,9 +16,8 @@ from typing import Any
 from aiohttp import web
 
 from gary.config import AgentConfig
-from gary.core.io.data_requests import CopyData, DataOwner, DataRequest, FindData, OfferData, PrepareCopy, SwitchToCopy
-from gary.core.io.io_requests import IoFailure
-from gary.core.io.snapshot_requests import SnapshotRequest
+from gary.core.io.data_requests import CopyData, DataOwner, FindData, OfferData, PrepareCopy, SwitchToCopy
+from gary.core.io.io_requests import IoFailure, IoRequest
 from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.host_access import policy_of
@@ -29,6 +28,7 @@ from gary.runtime.docker import DockerRuntime
 from gary.runtime.docker_api import engine_labels
 from gary.spec import Mount, Service
 from gary.transfer.base import Source
+from tests.gary.daemon.handlers import handlers_with
 from tests.gary.transfer.workers import APP, credentials
 
 COPY = "copy-1"
@@ -122,6 +122,7 @@ class Host:
         self.content = HostContent(config, runtimes, credentials())
         self.mounted = Files(config, runtimes, policy)
         self.data = HostData(config, runtimes, policy, self.mounted, self.content)
+        self.io = handlers_with(content=self.content, data=self.data)
 
     async def close(self) -> None:
         await self.content.close()
@@ -145,13 +146,13 @@ class Host:
         slot = {"gary.deployment": APP, "gary.slot": SLOT, "gary.node": self.name}
         return self.docker.create(name, slot | {"gary.application": "shop", "gary.target": ANONYMOUS.name})
 
-    async def ask(self, request: DataRequest | SnapshotRequest) -> Any:
-        answer = await self.data.answer(request)
+    async def ask(self, request: IoRequest[Any]) -> Any:
+        answer = await self.io.answer(request)
         assert not isinstance(answer, IoFailure), answer.reason
         return answer
 
-    async def refusal(self, request: DataRequest | SnapshotRequest) -> str:
-        answer = await self.data.answer(request)
+    async def refusal(self, request: IoRequest[Any]) -> str:
+        answer = await self.io.answer(request)
         assert isinstance(answer, IoFailure), answer
         return answer.reason
 
@@ -172,7 +173,7 @@ class Host:
     ) -> None:
         """Prepare a copy, and write ``text`` into it without a source: into each file, or into its entry ``file``."""
         await self.ask(self.preparing(*data, copy=copy, is_former=is_former))
-        async with self.data.host().staging.filling(copy, is_final=is_final) as prepared:
+        async with self.data.copies.staging.filling(copy, is_final=is_final) as prepared:
             for stage in prepared.stages:
                 write(stage.data if stage.is_file else stage.data / "file", text)
 

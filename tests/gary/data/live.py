@@ -45,6 +45,6 @@ def starting(host: Host, *mounts: DataMount) -> StartRequest:
 
 
 async def live_path(host: Host, mount: DataMount) -> Path:
-    entry = LiveData((await host.data.snapshots().open(STORE)).live / DATA).covering(mount)
+    entry = LiveData((await host.data.snapshots.open(STORE)).live / DATA).covering(mount)
     assert entry is not None, mount
     return entry.path_of(mount)

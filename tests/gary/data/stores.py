@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from gary.config import AgentConfig
+from gary.core.host.host_policy import Policy
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import (
     ListStores,
@@ -20,7 +21,8 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
 )
 from gary.daemon.content import HostContent
-from gary.daemon.snapshot_host import SnapshotHost
+from gary.daemon.data import HostData
+from gary.daemon.mounts import Files
 from gary.data import paths
 from gary.data.snapshots import ScrubCursor, ScrubStep, Store
 from gary.data.store_directory import DATA, StoreDirectory
@@ -28,6 +30,7 @@ from gary.data.store_disks import IMAGE
 from gary.transfer.base import Source
 from tests.engines.loop_devices import damage_image
 from tests.engines.requirement import require_btrfs
+from tests.gary.daemon.handlers import handlers_with
 from tests.gary.data.hosts import shell
 from tests.gary.transfer.workers import APP, credentials
 
@@ -44,7 +47,8 @@ class StoreHost:
 
     def _start(self) -> None:
         self.content = HostContent(self.config, {}, credentials())
-        self.snapshots = SnapshotHost(self.config, self.content)
+        data = HostData(self.config, {}, Policy(), Files(self.config, {}, Policy()), self.content)
+        self.snapshots, self.io = data.snapshots, handlers_with(data=data)
 
     async def restart(self, **settings: Any) -> None:
         await self.snapshots.close()
@@ -53,12 +57,12 @@ class StoreHost:
         self._start()
 
     async def ask(self, request: SnapshotRequest | ListStores) -> Any:
-        answer = await self.snapshots.answer(request)
+        answer = await self.io.answer(request)
         assert not isinstance(answer, IoFailure), answer.reason
         return answer
 
     async def refusal(self, request: SnapshotRequest) -> str:
-        answer = await self.snapshots.answer(request)
+        answer = await self.io.answer(request)
         assert isinstance(answer, IoFailure), answer
         return answer.reason
 

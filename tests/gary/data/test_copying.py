@@ -151,7 +151,7 @@ async def test_files_that_vanish_fail_only_the_final_pass(source: Host, target: 
         write(original / "z-vanishes", "data")
         request = CopyData(COPY, await source.offer(data, is_final=is_final), is_final)
         with gate(original / "a-gate") as is_reached:
-            copying = asyncio.create_task(target.data.answer(request))
+            copying = asyncio.create_task(target.io.answer(request))
             await until(is_reached)
             (original / "z-vanishes").unlink()
         answer = await copying
@@ -209,7 +209,7 @@ async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, tar
 @pytest.mark.parametrize("side", ["source", "target"])
 async def test_rsync_has_ended_when_a_copy_is_dropped(source: Host, target: Host, side: str) -> None:
     request, copying = await endless_pass(source, target)
-    await source.content.answer(Keep({}))  # The deployment has no images here.
+    await source.io.answer(Keep({}))  # The deployment has no images here.
     await asyncio.gather(*(host.ask(KeepCopies(frozenset({COPY}))) for host in (source, target)))
     if side == "target":
         await until(lambda: target.content.open_cache().worker.copied)
@@ -226,7 +226,7 @@ async def test_rsync_has_ended_when_a_copy_is_dropped(source: Host, target: Host
 
 async def test_revoking_the_ticket_ends_the_pass(source: Host, target: Host) -> None:
     _, copying = await endless_pass(source, target)
-    await source.content.answer(RevokeTickets(APP, "target"))
+    await source.io.answer(RevokeTickets(APP, "target"))
     assert "connection" in await copying
 
 

@@ -101,12 +101,12 @@ async def test_a_host_names_each_package_that_it_lacks_for_replication(
     require_btrfs()
     missing, which = {"btrfs", "mkfs.btrfs", "zstd"}, shutil.which
     monkeypatch.setattr(shutil, "which", lambda name, path=None: None if name in missing else which(name, path=path))
-    assert await source.data.answer(CheckReplicationHost()) == (
+    assert await source.io.answer(CheckReplicationHost()) == (
         "btrfs is not installed; install the package btrfs-progs",
         "zstd is not installed; install the package zstd",
     )
     missing.clear()
-    assert await source.data.answer(CheckReplicationHost()) == ()
+    assert await source.io.answer(CheckReplicationHost()) == ()
 
 
 async def test_a_host_that_cannot_copy_says_why(source: Host, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -304,7 +304,7 @@ async def test_an_uploaded_file_is_created_and_updated_in_the_live_data(source: 
         source.mounts = (replace(bind(path), beside="app.conf", **upload),)  # type: ignore[arg-type]
         request, versions = starting(source, path_mount(path)), (*versions, content_hash_of(local))
         prepare = PrepareMounts(APP, text, "docker", request.service, replicated=request)
-        assert not isinstance(await source.mounted.answer(prepare, source.data.upload_paths), IoFailure)
+        assert not isinstance(await source.io.answer(prepare), IoFailure)
         (live,) = await sources_at_start(source, path_mount(path))
         assert (live.read_text(), path.exists()) == (expected, False)
         if text == "two":

@@ -63,7 +63,7 @@ def usable(host: Host) -> list[Path]:
 async def fill(host: Host, script: str, *data: FoundData, copy: str = COPY) -> list[dict[str, object]]:
     """Stage a copy that ``script`` writes, as a move or a restore does. Return what each mount has."""
     await host.ask(host.preparing(*data, copy=copy, is_former=True))
-    async with host.data.host().staging.filling(copy, is_final=True) as prepared:
+    async with host.data.copies.staging.filling(copy, is_final=True) as prepared:
         for stage in prepared.stages:
             shell(stage.writable, script if stage.is_file else f"rm -rf data; mkdir -p data/in; cd data/in; {script}")
     return [described(stage.data) for stage in prepared.stages]

@@ -66,7 +66,7 @@ async def test_every_check_gives_the_cause_and_a_fix_if_capabilities_are_denied(
     assert await source.refusal(CheckDataHost()) == DENIAL
     assert await source.refusal(FindData(source.owner, (VOLUME,))) == DENIAL
     assert await source.refusal(ListSnapshots(access, may_create=True)) == DENIAL
-    assert await source.data.answer(CheckReplicationHost()) == (DENIAL,)
+    assert await source.io.answer(CheckReplicationHost()) == (DENIAL,)
     assert await source.refusal(OpenStore(STORE)) == DENIAL
     assert not list(source.config.stores_dir.glob("*"))
 

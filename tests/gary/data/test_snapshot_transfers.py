@@ -284,7 +284,7 @@ async def test_a_stream_can_only_create_the_named_snapshot(
     }
     for fault, contents in refused.items():
         (tmp_path / "stream").write_bytes(contents)
-        answer = await holder.snapshots.answer(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
+        answer = await holder.io.answer(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
         assert isinstance(answer, IoFailure), fault
         assert leftovers(holder) == ["1"], fault
     assert [path.name for path in data.iterdir()] == ["secret"]

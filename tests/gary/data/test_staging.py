@@ -150,7 +150,7 @@ async def test_a_switch_that_is_interrupted_at_any_rename_loses_nothing(
         places = (write(target.create_volume(name) / "file", "old").parent, write(path / "file", "old").parent)
         await target.stage("new", *data, copy=copy, is_former=True)
         remaining[0] = step
-        if isinstance(await target.data.answer(SwitchToCopy(copy)), tuple):
+        if isinstance(await target.io.answer(SwitchToCopy(copy)), tuple):
             break
         await target.restart()
         if then == "prepare":
@@ -191,7 +191,7 @@ def test_an_agent_without_copies_does_not_load_the_code_for_them(tmp_path: Path)
         import asyncio, pathlib, sys
         from gary.daemon import daemon, data
         host = data.HostData(data.AgentConfig(pathlib.Path({str(tmp_path)!r})), {{}}, None, None, None)
-        assert asyncio.run(host.answer(data.KeepCopies(frozenset()))) is None
+        assert asyncio.run(host.keep_copies(data.KeepCopies(frozenset()))) is None
         print(sorted(name for name in sys.modules if name.startswith(("gary.data.", "gary.daemon.data_"))))"""
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
     assert loaded == "['gary.data.base', 'gary.data.snapshots']\n"

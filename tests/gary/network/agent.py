@@ -1,7 +1,7 @@
 """A minimal agent that only manages its host's network. It reads one request per line and prints each result.
 
 A ``Wanted`` is applied. None returns the obstacles to having a network, and ``Taken`` the IP ranges in use. A pair is
-the name of another method, and its argument. A list of IO requests goes through the daemon's ``IoHandler`` at once.
+the name of another method, and its argument. A list of IO requests goes through the daemon's ``IoHandlers`` at once.
 ``"keep_repaired"`` starts that method in the background.
 """
 
@@ -11,7 +11,7 @@ import asyncio
 import pickle
 import sys
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from gary.network.base import NetworkFailed, NetworkSettings, Taken
 from gary.network.linux import LinuxNetwork
@@ -23,10 +23,10 @@ def encoded(value: Any) -> str:
 
 def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
     """Return a handler without a transport or an engine. The import is slow, and few tests need it."""
-    from gary.daemon.io_handler import IoHandler
+    from gary.daemon.networks import HostNetworks
+    from tests.gary.daemon.handlers import handlers_with
 
-    absent = cast("Any", None)
-    return IoHandler(Path("/run", settings.namespace), absent, absent, absent, {}, network)
+    return handlers_with(networks=HostNetworks(Path("/run", settings.namespace), {}, network))
 
 
 async def error_of(handler, request) -> str:

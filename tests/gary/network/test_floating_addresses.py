@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import socket
 import time
@@ -15,7 +16,6 @@ from hypothesis import strategies as st
 
 from gary.config import AgentConfig
 from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
-from gary.daemon.floating_addresses import execute
 from gary.daemon.host_location import locate
 from gary.errors import ConfigError
 from gary.network.base import NetworkFailed
@@ -25,6 +25,7 @@ from tests.benchmarks.measuring import wait_until
 from tests.engines.namespaces import Machine, Switch
 from tests.engines.outside import in_namespace
 from tests.engines.requirement import require_engines
+from tests.gary.daemon.handlers import handlers_with
 
 PATIENCE_S = 20.0
 
@@ -49,6 +50,8 @@ class Lan:
         )
 
     def ask(self, number: int, request):
+        # The handler's own threads are not in the namespace.
+        execute = inspect.unwrap(handlers_with().handler_of(type(request)))
         return in_namespace(self.machines[number].network, lambda: execute(request))
 
     def hold(self, number: int, **changes) -> HoldResult:

@@ -36,7 +36,7 @@ async def pair(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
     require_copying()
     host = Host(tmp_path / "host", "unix:///not-yet")
     with removing_images(tmp_path):
-        await host.data.snapshots().open(STORE)  # The engine's mount namespace gets only the mounts that exist now.
+        await host.data.snapshots.open(STORE)  # The engine's mount namespace gets only the mounts that exist now.
         with single_engine() as docker:
             engine = docker
             if request.param == "podman":

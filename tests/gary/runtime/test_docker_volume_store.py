@@ -69,7 +69,7 @@ async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Ho
     request = StartRequest("shop-db-1", "shop", target.labels, service, "1")
     for round, earlier in (("first", 0), ("second", 2)):
         await target.ask(target.preparing(FoundData(ANONYMOUS), FoundData(VOLUME), copy=COPY + round))
-        async with target.data.host().staging.filling(COPY + round, is_final=True) as copy:
+        async with target.data.copies.staging.filling(COPY + round, is_final=True) as copy:
             for stage in copy.stages:
                 write(stage.data / "file", round).parent.chmod(0o710)
                 os.chown(stage.data, 70, 71)

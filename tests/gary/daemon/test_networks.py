@@ -7,7 +7,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from gary.core.io.io_requests import ApplyNetwork, IoFailure, WatchPaths
-from gary.daemon.io_handler import IoHandler
+from gary.daemon.networks import HostNetworks
 from gary.daemon.peer_addresses import Endpoints
 from gary.network.base import HostNetwork, Peer, Wanted
 from gary.network.memory import MemoryNetwork, MemoryWire
@@ -23,8 +23,8 @@ async def test_a_peer_is_resolved_by_host_name_and_an_invalid_peer_does_not_bloc
     tmp_path: Path,
 ) -> None:
     backend, engine, ours = MemoryNetwork(b"", MemoryWire()), Mock(DockerRuntime), network(SHOP, 1)
-    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, backend)
-    answer = await handler.answer(ApplyNetwork(Wanted((ours,), (peer("localhost:51820"), peer("nonsense")))))
+    handler = HostNetworks(tmp_path, {"docker": engine}, backend)
+    answer = await handler.apply(ApplyNetwork(Wanted((ours,), (peer("localhost:51820"), peer("nonsense")))))
     assert isinstance(answer, IoFailure)
     assert "ignoring the invalid peer at 'nonsense'" in answer.reason
     assert backend.applied.peers == (peer("127.0.0.1:51820"),)
@@ -43,11 +43,11 @@ async def test_a_peer_keeps_its_address_while_dns_fails_or_does_not_respond() ->
 
 async def test_the_engine_is_asked_to_remove_networks_only_if_one_was_dropped_or_for_a_repair(tmp_path: Path) -> None:
     engine, shop = Mock(DockerRuntime), network(SHOP, 1)
-    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
+    handler = HostNetworks(tmp_path, {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
     asked = []
     for wanted in (Wanted(), Wanted((shop,)), Wanted((shop,)), Wanted()):
         engine.keep_networks.reset_mock()
-        assert await handler.answer(ApplyNetwork(wanted)) is None
+        assert await handler.apply(ApplyNetwork(wanted)) is None
         asked.append(engine.keep_networks.await_count)
     assert asked == [1, 0, 1, 1]
 
@@ -59,15 +59,15 @@ async def test_a_hung_engine_does_not_hold_up_changes_to_the_network(tmp_path: P
         await responds.wait()
 
     engine.keep_networks.side_effect = hang
-    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
+    handler = HostNetworks(tmp_path, {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
     async with asyncio.timeout(10):
         for _ in range(3):
-            assert await handler.answer(ApplyNetwork(Wanted((network(SHOP, 1),)))) is None
+            assert await handler.apply(ApplyNetwork(Wanted((network(SHOP, 1),)))) is None
     responds.set()
-    assert await handler.answer(ApplyNetwork(Wanted())) is None
+    assert await handler.apply(ApplyNetwork(Wanted())) is None
     assert [call.args for call in engine.keep_networks.await_args_list] == [([network(SHOP, 1).id],), ([],)]
 
 
 async def test_a_driver_without_probes_is_not_asked_for_them(tmp_path: Path) -> None:
-    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {}, Mock(HostNetwork))
-    assert await handler.answer(WatchPaths(None)) is None
+    handler = HostNetworks(tmp_path, {}, Mock(HostNetwork))
+    assert await handler.watch_paths(WatchPaths(None)) is None

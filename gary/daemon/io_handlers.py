@@ -1,0 +1,174 @@
+"""The table from each IO request of the core to its handler.
+
+A handler is a coroutine function that takes the request, and returns its result or an ``IoFailure``. The table has
+names instead of classes and functions, so that the agent imports neither until it uses their feature.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from operator import attrgetter
+from pathlib import Path
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Final
+
+from gary.core.io.io_requests import IoRequest
+from gary.daemon.cluster_sockets import HostSockets
+from gary.daemon.connections import HostConnections
+from gary.daemon.content import HostContent
+from gary.daemon.data import HostData
+from gary.daemon.mounts import Files
+from gary.daemon.networks import HostNetworks
+from gary.daemon.resources import HostResources
+from gary.runtime.base import ContainerRuntime
+
+if TYPE_CHECKING:
+    from gary.daemon.notifications import Notifications
+    from gary.daemon.projects import HostProjects
+
+HANDLERS: Final[Mapping[str, str]] = {
+    # Connections to other nodes
+    "SendJoinRequest": "connections.join",
+    "CreateCa": "connections.ask_issuer",
+    "RotateCa": "connections.ask_issuer",
+    "MakeKeys": "connections.ask_issuer",
+    "Certify": "connections.ask_issuer",
+    "CertifyGuest": "connections.ask_issuer",
+    "Examine": "connections.ask_issuer",
+    "InstallCredentials": "connections.install_credentials",
+    "Dial": "connections.dial",
+    "ProbePort": "connections.probe_port",
+    # Containers, volumes and resources
+    "InspectDisk": "resources.inspect_disk",
+    "ListVolumes": "resources.list_volumes",
+    "RemoveVolume": "resources.remove_volume",
+    "MeasureUsage": "resources.measure_usage",
+    "MeasureLogs": "resources.measure_logs",
+    "FreezeContainer": "resources.freeze",
+    "StartCanary": "resources.start_canary",
+    "SurveyEngine": "projects.survey",
+    "AdoptVolumes": "projects.adopt_volumes",
+    "StopOthers": "projects.stop_others",
+    "RemoveNetworks": "projects.remove_networks",
+    # Networks
+    "ApplyNetwork": "networks.apply",
+    "AnswerNames": "networks.answer_names",
+    "ProbeTunnel": "networks.probe_tunnel",
+    "FindRouteLimits": "networks.find_route_limits",
+    "WatchPaths": "networks.watch_paths",
+    "ListRoutes": "networks.list_routes",
+    "ChangeFences": "networks.change_fences",
+    "ReleaseAddress": "addresses.release",
+    "HoldAddress": "addresses.hold",
+    "CheckAddress": "addresses.check",
+    "ServeSockets": "sockets.update",
+    # Images and mounted files
+    "InspectImage": "content.inspect_image",
+    "IdentifyImage": "content.identify_image",
+    "QueryRegistry": "content.query_registry",
+    "Pull": "content.pull",
+    "Find": "content.find",
+    "IssueTicket": "content.issue_ticket",
+    "OfferContainer": "content.offer_container",
+    "RevokeTickets": "content.revoke_tickets",
+    "Fetch": "content.fetch",
+    "Keep": "content.keep",
+    "CountUnpacked": "files.count_unpacked",
+    "GuardFiles": "files.guard",
+    "Search": "files.search",
+    "SearchShared": "files.search",
+    "KeepFiles": "files.keep",
+    # Data and its copies
+    "CheckReplicationHost": "data.check_replication",
+    "TryFeatures": "data.try_features",
+    "PrepareMounts": "data.prepare_mounts",
+    "FindData": "data.find",
+    "CountCopied": "data.count_copied",
+    "KeepCopies": "data.keep_copies",
+    "DiscardLiveData": "data.discard_live",
+    "CheckDataHost": "data.copies.check",
+    "OfferData": "data.copies.offer",
+    "PrepareCopy": "data.copies.prepare",
+    "CopyData": "data.copies.copy",
+    "SwitchToCopy": "data.copies.switch",
+    # Replicated data
+    "ListStores": "data.snapshots.list_stores",
+    "OpenStore": "data.snapshots.open_store",
+    "CheckStore": "data.snapshots.check_store",
+    "WatchStore": "data.snapshots.watch_store",
+    "CloseStore": "data.snapshots.close_store",
+    "RemoveStore": "data.snapshots.remove_store",
+    "TakeSnapshot": "data.snapshots.take",
+    "StartFromSnapshot": "data.snapshots.start_from",
+    "DeleteSnapshots": "data.snapshots.delete",
+    "OfferSnapshot": "data.snapshots.offer",
+    "PullSnapshot": "data.snapshots.pull",
+    "ScrubSnapshot": "data.snapshots.scrub",
+    "ReserveSpace": "data.live.reserve_space",
+    "ImportData": "data.live.import_data",
+    "ExportData": "data.live.export_data",
+    "FindExported": "data.live.find_exported",
+    # Backups
+    "ListSnapshots": "data.backups.list_snapshots",
+    "HasRepository": "data.backups.has_repository",
+    "CheckRepository": "data.backups.check_repository",
+    "SaveData": "data.backups.save_data",
+    "SaveDump": "data.backups.save_dump",
+    "SaveContent": "data.backups.save_content",
+    "SaveManifest": "data.backups.save_manifest",
+    "ForgetSnapshots": "data.backups.forget",
+    "ReadManifest": "data.backups.read_manifest",
+    "RestoreContent": "data.backups.restore_content",
+    "RestoreData": "data.backups.restore_data",
+    "LoadDump": "data.backups.load_dump",
+    "MeasureJob": "data.backups.measure_job",
+    "EndJob": "data.backups.end_job",
+    # Notifications
+    "CheckUrl": "notifications.check_url",
+    "SendMessage": "notifications.send",
+    "MeasureDisks": "notifications.measure_disks",
+}
+"""For the name of each request's class, the path from ``IoHandlers`` to its handler."""
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class IoHandlers:
+    """The objects that have the handlers. Properties create those of optional features on first use."""
+
+    state_dir: Path
+    runtimes: Mapping[str, ContainerRuntime]
+    connections: HostConnections
+    resources: HostResources
+    networks: HostNetworks
+    sockets: HostSockets
+    content: HostContent
+    files: Files
+    data: HostData
+
+    def handler_of(self, kind: type[IoRequest[Any]]) -> Callable[[Any], Awaitable[object]]:
+        handler: Callable[[Any], Awaitable[object]] = attrgetter(HANDLERS[kind.__name__])(self)
+        return handler
+
+    async def answer(self, request: IoRequest[Any]) -> object:
+        """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+        return await self.handler_of(type(request))(request)
+
+    @cached_property
+    def addresses(self) -> ModuleType:
+        from gary.daemon import floating_addresses
+
+        return floating_addresses
+
+    @cached_property
+    def projects(self) -> HostProjects:
+        from gary.daemon.projects import HostProjects
+
+        return HostProjects(self.runtimes.values())
+
+    @cached_property
+    def notifications(self) -> Notifications:
+        from gary.daemon.notifications import Notifications
+
+        return Notifications(self.state_dir, self.runtimes)
