@@ -116,10 +116,16 @@ def test_cores_import_no_clock_randomness_or_io() -> None:
                 assert not {name.partition(".")[0] for name in _imports(file)} & NOT_IN_CORES, file
 
 
-ADAPTERS = ("gary.runtime", "gary.storage")
-NOT_OF_THE_CORE = ("gary.daemon", "gary.api", "gary.cli", "gary.compose", "gary.config")
+ADAPTER_INTERFACES = {
+    *(f"gary.{name}.base" for name in ("cluster_socket", "data", "network", "runtime", "storage", "transfer")),
+    *("gary.data.snapshots", "gary.runtime.errors", "gary.runtime.other_containers", "gary.transfer.image_identity"),
+}
+"""All that the core may import from Gary's other packages, except ``gary.spec``."""
+IO_MODULES = (NOT_IN_CORES - {"time", "datetime"}) | {"os", "shutil", "ctypes", "aiohttp"}
+SEE_THE_NODE = {"agent.py", "gossip.py", "inbox.py", "full_disk_start.py", "host_shutdown.py"}
 
 
+@functools.cache
 def _modules_named(file: Path) -> set[str]:
     """Return our own modules that ``file`` imports anywhere, also inside functions or under ``TYPE_CHECKING``."""
     named = set()
@@ -142,26 +148,63 @@ def _place(module: str) -> Path | None:
     return next((file for file in (path.with_suffix(".py"), path / "__init__.py") if file.exists()), None)
 
 
+def _used_by_the_core() -> set[Path]:
+    """Return the files in ``gary`` outside the core that it imports, directly or through each other."""
+    core = set(_sources("gary/core"))
+    found, pending = set(core), list(core)
+    while pending:
+        new = {_place(name) for name in _modules_named(pending.pop()) if name.startswith("gary.")} - found
+        found |= new
+        pending += new
+    return found - core
+
+
 def test_the_core_imports_only_the_interfaces_of_adapters() -> None:
-    for file in _sources("gary/core"):
-        for name in _modules_named(file):
-            assert not name.startswith(NOT_OF_THE_CORE), f"{file} imports {name}"
-            assert not name.startswith(ADAPTERS) or name.endswith(".base"), f"{file} imports {name}"
+    in_packages = {_module_name(file) for file in _used_by_the_core() if file.parent != REPOSITORY / "gary"}
+    assert {name for name in in_packages if not name.startswith("gary.spec")} == ADAPTER_INTERFACES
 
 
-@pytest.mark.parametrize("folder", ["gary", "gary/core", "gary/core/commands"])
-def test_there_is_no_import_cycle_between_sibling_packages(folder: str) -> None:
-    packages = {path.parent.name: path.parent for path in (REPOSITORY / folder).glob("*/__init__.py")}
-    prefix = folder.replace("/", ".") + "."
+def test_the_core_imports_no_io_through_other_modules() -> None:
+    for file in _used_by_the_core():
+        assert not {name.partition(".")[0] for name in _imports(file)} & IO_MODULES, file
+
+
+def test_only_the_agent_and_its_direct_parts_see_the_entire_node() -> None:
+    core, ways = REPOSITORY / "gary/core", {"gary.core.node", "gary.core.agent"}
+    found = {file.relative_to(core).as_posix() for file in _sources("gary/core") if _modules_named(file) & ways}
+    assert found == SEE_THE_NODE, "declare the parts that you use in a protocol, as each node_interface.py does"
+
+
+def test_the_architecture_page_lists_the_same_interfaces_and_users_of_the_node() -> None:
+    paragraphs = (REPOSITORY / "docs/internals/architecture.md").read_text().split("\n\n")
+
+    def files_beside(words: str) -> set[str]:
+        (paragraph,) = (each for each in paragraphs if words in each)
+        return set(re.findall(r"`([\w/]+\.py)`", paragraph))
+
+    assert files_beside("`Node`") == {*SEE_THE_NODE, "node_interface.py"}
+    listed = {_module_name(REPOSITORY / "gary" / file) for file in files_beside("`base.py`") - {"base.py"}}
+    assert listed == {name for name in ADAPTER_INTERFACES if not name.endswith(".base")}
+
+
+@pytest.mark.parametrize(
+    ("folder", "with_modules"), [("gary", True), ("gary/core", False), ("gary/core/commands", False)]
+)
+def test_there_is_no_import_cycle_between_siblings(folder: str, with_modules: bool) -> None:
+    """Inside the core, a package and a single module beside it may use each other."""
+    root, prefix = REPOSITORY / folder, folder.replace("/", ".") + "."
+    siblings = {path.parent.name: list(path.parent.rglob("*.py")) for path in root.glob("*/__init__.py")}
+    if with_modules:
+        siblings |= {file.stem: [file] for file in root.glob("*.py")}
     imports = {
         name: {
             module.removeprefix(prefix).partition(".")[0]
-            for file in place.rglob("*.py")
+            for file in files
             for module in _modules_named(file)
             if module.startswith(prefix)
         }
-        & packages.keys() - {name}
-        for name, place in packages.items()
+        & siblings.keys() - {name}
+        for name, files in siblings.items()
     }
     TopologicalSorter(imports).prepare()  # Raises ``CycleError``, which names the cycle.
 
@@ -205,6 +248,8 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
         *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
         *("apprise", "requests", "gary.core.notifications", "gary.daemon.notifications"),
+        *("gary.daemon.floating_addresses", "gary.daemon.projects", "gary.daemon.data_host"),
+        *("gary.core.io.backup_requests", "gary.core.io.snapshot_requests"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 
 from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
 from gary.daemon.io_failures import fails_with
-from gary.other_containers import EngineSurvey
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
+from gary.runtime.other_containers import EngineSurvey
 from gary.runtime.projects import ProjectRuntime
 
 _handler = fails_with(RuntimeFailure)

@@ -11,7 +11,13 @@ from posixpath import normpath
 from typing import Any, Final
 
 from gary.identity import service_of
-from gary.other_containers import (
+from gary.runtime import docker_api as api
+from gary.runtime.base import ContainerState, VolumeLabels
+from gary.runtime.docker_connection import Connection, Refused
+from gary.runtime.docker_errors import shorten_error
+from gary.runtime.docker_volumes import ADOPTION_PREFIX, Entry, volume_labels
+from gary.runtime.errors import StartRefused, StopFailed
+from gary.runtime.other_containers import (
     COMPOSE_PROJECT,
     SWARM_STACK,
     EngineSurvey,
@@ -20,12 +26,6 @@ from gary.other_containers import (
     parse_container,
     parse_mounts,
 )
-from gary.runtime import docker_api as api
-from gary.runtime.base import ContainerState, VolumeLabels
-from gary.runtime.docker_connection import Connection, Refused
-from gary.runtime.docker_errors import shorten_error
-from gary.runtime.docker_volumes import ADOPTION_PREFIX, Entry, volume_labels
-from gary.runtime.errors import StartRefused, StopFailed
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Service
 from gary.transfer.image_identity import source_of

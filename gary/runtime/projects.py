@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
-from gary.other_containers import EngineSurvey
 from gary.runtime.base import VolumeLabels
+from gary.runtime.other_containers import EngineSurvey
 from gary.spec import Service
 
 

@@ -10,9 +10,9 @@ from gary import operations as ops
 from gary.core.host.host_policy import ALL, Policy
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
-from gary.other_containers import OtherContainer, OtherMount, OtherVolume
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
+from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume
 from gary.spec import Constraint, Dependency, Mount, MountType, Partition, Port, Service, Spec, to_json
 from gary.spec.host_data import EMPTY, UNKNOWN
 from simulations.faults.replication import OFTEN

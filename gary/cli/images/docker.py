@@ -24,7 +24,7 @@ from gary.transfer.archives import ArchiveError, ArchiveSummary, summarize_archi
 from gary.transfer.image_identity import exact_name, id_in, pin_of
 
 if TYPE_CHECKING:
-    from gary.other_containers import OtherContainer
+    from gary.runtime.other_containers import OtherContainer
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _PARALLEL_INSPECTS: Final = 8
@@ -96,7 +96,7 @@ class Docker:
 
     def running_containers(self) -> list[OtherContainer]:
         """Return the containers that run on this machine. There are none if Docker is not installed or not running."""
-        from gary.other_containers import parse_container
+        from gary.runtime.other_containers import parse_container
 
         if not self.is_installed:
             return []

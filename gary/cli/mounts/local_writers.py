@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gary.cli.images.docker import Docker
 from gary.errors import CommandError, ErrorCode
-from gary.other_containers import OtherContainer, is_instance
+from gary.runtime.other_containers import OtherContainer, is_instance
 from gary.shell_commands import shell_command
 from gary.spec import Spec
 from gary.spec.files import shown_path

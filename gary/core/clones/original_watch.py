@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Final
 
 from gary.core.clones.location import WAITING, LocationRecord, put_location
+from gary.core.clones.node_interface import MovedNode
 from gary.core.io.effects import Exit
-from gary.core.node import Node
 from gossip import Lane, Peer, Send
 from gossip.inquiry import IN_USE, Answered, inquiry, read
 
@@ -19,7 +19,7 @@ RECENT_S: Final = 600.0
 class OriginalWatch:
     """Asks the node's former addresses while its move is recent, and later whenever gossip finds a duplicate id."""
 
-    def __init__(self, here: Node, record: LocationRecord | None) -> None:
+    def __init__(self, here: MovedNode, record: LocationRecord | None) -> None:
         self._here = here
         self._record = record
         self._left_s = RECENT_S

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gary.core.io.io_requests import ProjectRequest
-from gary.other_containers import EngineSurvey
 from gary.runtime.base import VolumeLabels
+from gary.runtime.other_containers import EngineSurvey
 from gary.spec import Service
 
 

@@ -20,8 +20,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, Slot, service_of
-from gary.other_containers import OtherContainer, OtherMount
 from gary.runtime.base import volume_name
+from gary.runtime.other_containers import OtherContainer, OtherMount
 from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, MountType, Service, Spec, has_home
 from gary.spec.files import shown_path

@@ -16,8 +16,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, Slot, service_of
-from gary.other_containers import OtherContainer, is_instance
 from gary.runtime.base import volume_name
+from gary.runtime.other_containers import OtherContainer, is_instance
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path

@@ -18,8 +18,8 @@ from gary.core.io.project_requests import SurveyEngine
 from gary.core.path_search import salted_hash
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
-from gary.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume
 from gary.runtime.base import volume_name
+from gary.runtime.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume
 from gary.spec import MountType, Spec, SpecError, limits
 from gary.spec.host_data import host_path_of
 from gary.spec.readers import Read, Record, flag, instance_of, integer, list_of, map_of, text

@@ -30,8 +30,8 @@ from gary.core.host.host_policy import Access
 from gary.core.io.io_requests import IoRequest
 from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
 from gary.identity import DeploymentId, NodeId, Slot
-from gary.other_containers import EngineSurvey, OtherContainer
 from gary.runtime.base import VolumeLabels
+from gary.runtime.other_containers import EngineSurvey, OtherContainer
 from gary.spec import Service, Spec
 
 RETRY_S: Final = 5.0

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.containers.take_over import stop_order
 from gary.core.deployments.data.take_over_records import TakeOver, decode_take_over, encode_take_over, unfinished
-from gary.other_containers import OtherContainer, OtherMount, is_instance, parse_container
+from gary.runtime.other_containers import OtherContainer, OtherMount, is_instance, parse_container
 from gary.spec import Dependency, Mount, MountType, Service
 
 CONFIG = Mount(MountType.BIND, "/srv/tv/config", "/config", beside="config")
