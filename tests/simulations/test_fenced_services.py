@@ -174,6 +174,16 @@ def test_a_frozen_home_that_is_deposed_stops_and_keeps_its_last_writes(service: 
     assert (world.present, world.serving(), world.safely.violations) == ((), [new], [])
 
 
+def test_a_deposed_home_kills_a_container_with_shared_mounts_even_if_an_operator_has_paused_it() -> None:
+    world = World(**SHARED)
+    world.home.engine.set_paused(world.first.id, is_paused=True)
+    world.cluster.cut(world.home)
+    world.until_served(40.0, but=world.home)
+    world.cluster.heal()
+    assert world.cluster.run_until(lambda: not world.present, 20.0)
+    assert [stop.grace_s for stop in world.stops] == [0.0]
+
+
 @pytest.mark.parametrize(
     "end",
     [

@@ -175,7 +175,8 @@ class Freezer:
     def must_kill(self, state: State, container: Container) -> bool:
         """Whether an orderly stop would let ``container`` write to something that its successor is already using."""
         run, slot = self._run_of(container), container.labels.slot
-        if run is None or not run.is_frozen or not run.writes_outside:
+        # An orderly stop thaws a container, also one that an operator had paused before its lease expired.
+        if run is None or not (run.is_frozen or container.is_paused) or not run.writes_outside:
             return False
         return self._leases.get(slot) is LeaseState.LOST or state.is_replicated_from_elsewhere(self._node.node, slot)
 
