@@ -23,6 +23,7 @@ FLAPS, FLAP_DOWN_S, FLAP_UP_S = 6, 3.0, 2.0
 CONDITION_S = 40.0
 BETWEEN_DEATHS_S = 75.0
 ROUND_TRIP_MS, RATE_MBIT, LOSS_PERCENT, IOPS = 120, 10, 5, 150
+FREEZE_AGAIN_S = 10.0
 CLOCK_ERROR_S = 2 * 3600
 """Over an hour, because a schedule waits out a smaller step back."""
 _AT_HOME = ("db",)
@@ -86,6 +87,25 @@ def _network_blackout(scene: Scene) -> None:
     _cut_off(scene, *scene.system.hosts)
     with host_faults.gap(*scene.system.hosts):
         time.sleep(NETWORK_BLACKOUT_S)
+
+
+def _unpause_frozen(scene: Scene) -> None:
+    """In a network blackout, unpause the database that Gary has frozen. Gary must freeze it again."""
+    engine = scene.host.engine
+    (database,) = engine.containers("gary.slot=db/1")
+
+    def await_freeze(within_s: float, after: str) -> None:
+        deadline = time.time() + within_s * scene.slack
+        while not engine.ask("GET", f"/containers/{database.id}/json")["State"]["Paused"]:
+            if time.time() > deadline:
+                raise TimeoutError(f"the database was not frozen after {after}")
+            time.sleep(0.5)
+
+    _cut_off(scene, *scene.system.hosts)
+    with host_faults.gap(*scene.system.hosts):
+        await_freeze(HOLD_S, "its lease had expired")
+        engine.ask("POST", f"/containers/{database.id}/unpause")
+        await_freeze(FREEZE_AGAIN_S, "'docker unpause'")
 
 
 def _power_blackout(scene: Scene) -> None:
@@ -283,6 +303,7 @@ EVENTS = {
     "flapping": _passing(_flapping, FLAPS * (FLAP_DOWN_S + FLAP_UP_S), _MOSTLY_AT_HOME, *_RIDES_OUT),
     "switch-reboot": _passing(_switch_reboot, SWITCH_DOWN_S + LATE_PORT_S, _AT_HOME, *_RIDES_OUT),
     "network-blackout": _passing(_network_blackout, NETWORK_BLACKOUT_S, _AT_HOME, *_RIDES_OUT),
+    "unpause-frozen": _passing(_unpause_frozen, HOLD_S + FREEZE_AGAIN_S, _AT_HOME, Rule.SAME_DATABASE),
     "power-blackout": _passing(_power_blackout, HOST_LIMIT_S, _AT_HOME, load=Load.HIGH),
     "packet-loss": _passing(_for_a_while(_lossy), CONDITION_S, _MOSTLY_AT_HOME, *_RIDES_OUT, Rule.NO_DEATH),
     "slow-disk": _passing(_for_a_while(_slow_disk), 0, _MOSTLY_AT_HOME, *_RIDES_OUT, Rule.NO_DEATH),

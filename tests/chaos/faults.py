@@ -70,6 +70,30 @@ def _failing_runc(scene: Scene) -> Iterator[Check]:
         yield lambda: "the scheduled job did not run" if has_job and not scene.client.job_has_run(began_at) else ""
 
 
+@contextmanager
+def _paused_containers(scene: Scene) -> Iterator[Check]:
+    """Pause the host's stateless replicas. The other replicas must get their requests."""
+    engine = scene.host.engine
+    paused = {each.id for label in scene.system.stateless_labels for each in engine.containers(label)}
+
+    def still_paused() -> set[str]:
+        return paused & {each.id for each in engine.containers(running=False) if each.state == "paused"}
+
+    def check() -> str:
+        if not paused:
+            return "the host has no stateless replica to pause"
+        if still_paused() != paused:
+            return "a paused container was thawed or replaced"
+        state = scene.system.state(scene.peer)
+        return "" if state == "degraded" else f"the application is {state} although a container is paused"
+
+    for id in paused:
+        engine.ask("POST", f"/containers/{id}/pause")
+    yield check
+    for id in still_paused():
+        engine.ask("POST", f"/containers/{id}/unpause")
+
+
 def _crash(host: Host, labels: Iterable[str]) -> None:
     for label in labels:
         host_faults.crash(host, label)
@@ -193,6 +217,7 @@ FAULTS = {
     "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
     "stopped-engine": Fault(_stopped_engine, ("cache", "db"), is_stateless=True),
     "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
+    "paused-containers": Fault(_paused_containers, ("web",), load=Load.LOW),
     "clone": Fault(_clone, hold_s=0),
     "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
     "power-cycle": Fault(_power_cycle, hold_s=0, is_stateless=True, destroys_data=True),

@@ -26,7 +26,9 @@ ADDRESS_LIMIT_S, ENGINE_RESTART_LIMIT_S = 10.0, 5.0
 BEHIND_CONTROL_LIMIT_S = 3.0
 LATENCY_FACTOR_MAX = 2.0
 LOSS_LIMIT_S = 30.0
-"""A home that is destroyed may lose the writes of this time. The default ``max_data_loss`` allows more."""
+"""A home that is destroyed or replaced may lose the writes of this time. The default ``max_data_loss`` allows more."""
+TWO_HOMES_LIMIT_S = 30.0
+"""With ``heal``, one of two homes has stopped serving this long after the end of a partition."""
 POWER_OFF_S = 3.0
 """A host has stopped acknowledging writes this long after its death began."""
 ADVICE_WINDOW_S = 3.0
@@ -239,22 +241,37 @@ def _judge_data(recording: Recording, route: str, verdict: Verdict) -> None:
     if earlier:
         lost -= _missing(requests, earlier[-1], route)
     verdict.lost_writes += len(lost)
-    if route in step.diverging:
-        return
-    if step.destroys_data and route in step.homes:
-        deaths = [(step.again_at or step.injected_at, step.in_place_at)]
-        deaths += [(step.injected_at, step.injected_at + POWER_OFF_S)] if step.again_at else []
-        for began_at, done_at in deaths:
-            lost = {each for each in lost if each.ended_at < began_at - LOSS_LIMIT_S or each.sent_at > done_at}
+    older = {each for each in requests if not each.error and each.ended_at < step.injected_at}
+    if route in step.diverging and older and older <= lost:  # In a run's first step, all of them may be recent.
+        verdict.failures.append(f"{route} lost all that was written before the fault")
+    for begin, end in _times_of_loss(step, route):
+        lost = {each for each in lost if each.ended_at < begin - LOSS_LIMIT_S or each.sent_at > end}
     if lost:
         times = [each.ended_at - step.injected_at for each in lost]
         verdict.failures.append(
             f"{route} lost {len(lost)} writes, acknowledged {min(times):+.1f} to {max(times):+.1f} s from the fault"
         )
     stored = set(step.stored[route])
-    if stale := sum(each.missed in stored for each in requests if each.ended_at >= step.began_at):
+    reads = [each for each in requests if each.ended_at >= step.began_at]
+    for begin, end in _times_with_two_homes(step, route):
+        reads = [each for each in reads if each.ended_at < begin or each.sent_at > end]
+    if stale := sum(each.missed in stored for each in reads):
         verdict.stale_reads += stale
         verdict.failures.append(f"{route} served {stale} stale reads")
+
+
+def _times_with_two_homes(step: Step, route: str) -> Iterator[tuple[float, float]]:
+    if route in step.diverging:
+        yield step.injected_at, step.in_place_at + TWO_HOMES_LIMIT_S
+
+
+def _times_of_loss(step: Step, route: str) -> Iterator[tuple[float, float]]:
+    """Yield the periods whose writes may be lost, together with the earlier ones that no copy had yet."""
+    yield from _times_with_two_homes(step, route)
+    if step.destroys_data and route in step.homes:
+        yield step.again_at or step.injected_at, step.in_place_at
+        if step.again_at:
+            yield step.injected_at, step.injected_at + POWER_OFF_S
 
 
 def _missing(requests: Iterable[Request], step: Step, route: str) -> set[Request]:

@@ -225,10 +225,29 @@ def test_only_a_host_that_is_cut_off_may_advise_a_promotion_while_the_home_serve
     assert (f"{host} advised a promotion" in failure(recording)) == fails
 
 
-def test_a_store_that_heals_may_lose_writes_in_a_partition() -> None:
-    recording = compared(range(50, 80), range(50, 60), rules=[Rule.LIKE_CONTROL], diverging=["orders"])
-    recording.steps[0].stored["orders"].remove(49)
-    assert (failure(recording), verdict(recording).lost_writes) == ("", 1)
+def healed() -> Recording:
+    return compared(range(50, 80), range(50, 60), rules=[Rule.LIKE_CONTROL], diverging=["orders"])
+
+
+@pytest.mark.parametrize(("at", "is_allowed"), [(19, False), (20, True), (90, True), (91, False)])
+def test_a_store_that_heals_may_lose_only_the_writes_around_a_partition(at: int, is_allowed: bool) -> None:
+    recording = healed()
+    recording.steps[0].stored["orders"].remove(at)
+    assert (not failure(recording), verdict(recording).lost_writes) == (is_allowed, 1)
+
+
+def test_a_store_that_heals_may_not_come_back_empty_even_if_all_its_writes_were_recent() -> None:
+    recording = healed()
+    recording.requests = [each for each in recording.requests if each.sent_at >= 35]
+    recording.steps[0].stored["orders"] = list(range(80, END_AT))
+    assert failure(recording) == "orders lost all that was written before the fault"
+
+
+@pytest.mark.parametrize(("at", "is_allowed"), [(49, False), (50, True), (90, True), (91, False)])
+def test_a_store_that_heals_may_serve_stale_reads_only_while_it_may_have_two_homes(at: int, is_allowed: bool) -> None:
+    recording = healed()
+    recording.requests.append(Request("orders", "h2", at, at + 0.1, write=48, missed=47))
+    assert failure(recording) == ("" if is_allowed else "orders served 1 stale reads")
 
 
 def test_the_second_death_has_an_outage_of_its_own() -> None:
