@@ -34,6 +34,7 @@ class IssuedCommand:
     """The record of one operator command.
 
     - ``answered_s``: when its last reply arrived. If None, the command may or may not have taken effect.
+    - ``reply``: the last item of its reply, if it has succeeded.
     - ``was_no_op``: the receiving node already saw the requested state, so it sent no change to its peers.
     - ``was_deferred``: the deploy takes effect only after the deployment's nodes have been upgraded.
     - ``clock_skew_s``: the largest clock skew between two hosts at the time of this or any earlier command. Earlier
@@ -50,6 +51,7 @@ class IssuedCommand:
     was_no_op: bool = False
     was_deferred: bool = False
     clock_skew_s: float = 0.0
+    reply: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def is_acknowledged(self) -> bool:
@@ -59,6 +61,11 @@ class IssuedCommand:
     def is_over(self) -> bool:
         """Whether the command's outcome is final. One that timed out or failed in transit may still take effect."""
         return self.answered_s is not None and (self.error is None or self.error.code not in _MAYBE_DONE)
+
+    @property
+    def is_rejected(self) -> bool:
+        """Whether the command has failed without an effect. A node that fails to leave may have given up its data."""
+        return self.is_over and self.error is not None and self.operation != "leave"
 
 
 class CommandExecution:
@@ -209,6 +216,7 @@ class CommandLog:
         if isinstance(outcome, CommandError):
             order.error = outcome
         elif outcome:
+            order.reply = outcome[-1]
             order.was_no_op = _reports_no_change(outcome[-1])
             order.was_deferred = bool(outcome[-1].get("waits_for"))
         if self.witness is not None:

@@ -38,6 +38,7 @@ class Home:
 
     - ``since_s``: when the data was first written there. ``started_s``: when the slot last started there.
     - ``former``: earlier locations that an operator has given up.
+    - ``used``: the commands that gave up those locations. Even without an answer, they do not give up this one.
     - ``rivals``: locations where the slot started while their host could not know of this one.
     - ``heard``: the hosts whose disks have recorded this location, each with its count of disk losses at that time.
     """
@@ -48,6 +49,7 @@ class Home:
     since_s: float
     started_s: float
     former: frozenset[Place]
+    used: frozenset[IssuedCommand]
     rivals: set[Place] = field(default_factory=set)
     heard: dict[str, int] = field(default_factory=dict)
 
@@ -130,6 +132,7 @@ class DataLoss(Checker):
         id, slot, node = request.labels.deployment, request.labels.slot, request.labels.node
         now = self._cluster.clock.now
         home, former = self._homes.get((id, slot, place.volume)), frozenset[Place]()
+        used = frozenset[IssuedCommand]() if home is None else home.used
         if home is None:
             self._check_reader(host, request, place)
         elif home.place == place:
@@ -137,6 +140,7 @@ class DataLoss(Checker):
             return
         elif _has_copy(host, slot, home) or self._is_given_up(host, id, home):
             former = home.former | {home.place}
+            used |= {o for o in self._giving_up(host, id, home) if o.arguments.get("to") in (None, host.name)}
         elif place in home.former and not _mentions(host, id, slot, home.node):
             return  # The old location may continue until it learns of the move.
         elif not self._could_know(host, request, slot, home):
@@ -148,7 +152,7 @@ class DataLoss(Checker):
             return  # A restart does not choose between two copies of the data while the document knows only one.
         self._writers.setdefault(place, set()).add(service_of(slot))
         self._ids.add(id)
-        home = self._homes[id, slot, place.volume] = Home(request.application, place, node, now, now, former)
+        home = self._homes[id, slot, place.volume] = Home(request.application, place, node, now, now, former, used)
         knowing = (other for other in self._cluster.live() if other is host or _mentions(other, id, slot, node))
         home.heard = {other.name: other.storage.losses_count(id) for other in knowing}
 
@@ -191,6 +195,7 @@ class DataLoss(Checker):
             (order.operation, order.app, order.arguments.get("slot")) == ("release", home.app, slot)
             and order.arguments.get("to") == host.name
             and not _was_done_before(order, home.since_s)
+            and order not in home.used
             for order in self._orders.given
             for slot, home in homes.items()
         )
@@ -219,7 +224,11 @@ class DataLoss(Checker):
         )
 
     def _is_given_up(self, host: Host, id: DeploymentId, home: Home) -> bool:
-        """Whether an operator has allowed one of the slots that share the data at ``home`` to start without it.
+        """Whether an operator has allowed one of the slots that share the data at ``home`` to start without it."""
+        return bool(self._giving_up(host, id, home)) or self._is_forgotten(home)
+
+    def _giving_up(self, host: Host, id: DeploymentId, home: Home) -> list[IssuedCommand]:
+        """Return the commands that give up the data at ``home``.
 
         An unacknowledged ``gary release`` counts only if ``host`` has learned of the move.
         """
@@ -232,7 +241,7 @@ class DataLoss(Checker):
         is_heard = _has_heard_of_moves(host, id, sharing)
         commands = [order for order in self._orders.given if not _was_done_before(order, home.since_s)]
         commands = [order for order in commands if order.operation != "release" or order.is_acknowledged or is_heard]
-        return any(_gives_up(order, home, sharing) for order in commands) or self._is_forgotten(home)
+        return [order for order in commands if order not in home.used and _gives_up(order, home, sharing)]
 
     def _is_forgotten(self, home: Home) -> bool:
         """Whether the deployment was removed after it last ran at ``home``, and that node has left or was expelled."""
@@ -269,7 +278,7 @@ def _was_done_before(order: IssuedCommand, at_s: float) -> bool:
     """Whether an operator command had finished before ``at_s``, or was rejected and so had no effect."""
     if order.answered_s is None or not order.is_over:
         return False
-    return order.answered_s < at_s or (order.error is not None and order.operation != "leave")
+    return order.answered_s < at_s or order.is_rejected
 
 
 def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:

@@ -16,11 +16,12 @@ from gary.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.membership import expelled
+from simulations.checkers.permissions import Permissions, accepts_loss, accepts_two_homes
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, writes_in
 from simulations.cluster import Cluster
 from simulations.content.host_data import TORN, Tree
 from simulations.host import Host
-from simulations.operator_commands import CommandLog, IssuedCommand
+from simulations.operator_commands import CommandLog
 
 LEASE_S: Final = 15.0
 DRIFT: Final = 1.02
@@ -29,7 +30,6 @@ CALM_S: Final = 60.0
 """How long a failure can still affect a planned stop."""
 TAKEOVER_S: Final = 10.0
 """How long after a takeover its containers start. The host may learn of another mode meanwhile."""
-_MOVING: Final = ("move", "drain", "leave", "promote")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +37,7 @@ class Succession:
     """``writer`` has become reachable in place of ``before``, and lacks ``lost_s`` seconds of reachable writes.
 
     ``modes``: the values of ``partition`` that its host has known. ``is_allowed``: any loss is allowed.
+    ``is_ordered``: an operator has asked for this start.
     """
 
     writer: Writer
@@ -44,6 +45,7 @@ class Succession:
     lost_s: float
     modes: frozenset[Partition]
     is_allowed: bool
+    is_ordered: bool
 
     def __str__(self) -> str:
         return f"{self.writer.host.name} serves {self.writer.run.slot} after {self.before.host.name}"
@@ -60,7 +62,7 @@ class Successions:
         self.writes = writes
         self.latest: dict[tuple[DeploymentId, Slot], list[Writer]] = {}
         self._cluster = cluster
-        self._orders = orders
+        self._permissions = Permissions(cluster, writes, orders)
         self._watching: list[Callable[[Succession], None]] = []
         self._healed_s: dict[tuple[Host, DeploymentId, Slot], float] = {}
         self._exported_on: dict[Store | None, tuple[Host, int]] = {}
@@ -84,13 +86,10 @@ class Successions:
     def watch(self, see: Callable[[Succession], None]) -> None:
         self._watching.append(see)
 
-    def is_split(self, writer: Writer) -> bool:
-        return len(self.latest[writer.slot]) > 1
-
-    def commands(self, writer: Writer) -> list[IssuedCommand]:
-        """Return the commands for the writer's application or for hosts that may have had an effect."""
-        concerned = (order for order in self._orders.given if order.app in ("", writer.request.application))
-        return [order for order in concerned if order.operation == "leave" or not (order.is_over and order.error)]
+    def are_split(self, writer: Writer, other: Writer) -> bool:
+        """Whether the two are on different sides of a split. A writer and its own successor are not."""
+        is_split = any(len(self.latest[each.slot]) > 1 for each in (writer, other))
+        return is_split and other in self.latest[other.slot]
 
     def _became_reachable(self, writer: Writer) -> None:
         latest = self.latest.setdefault(writer.slot, [])
@@ -110,25 +109,27 @@ class Successions:
             writer.host is not before.host and (_has_no_home(before) or self._is_unaware(writer, before))
         )
         # As without replication, an expelled host's data is given up once no group refers to it.
-        was_removed = any(o.operation == "remove" and o.at_s > before.run.started_s for o in self.commands(writer))
+        commands = self._permissions.commands(writer.request.application)
+        was_removed = any(order.operation == "remove" and order.at_s > before.run.started_s for order in commands)
         is_given_up = (writer.store is None or was_removed) and before.node in expelled(self._cluster)
         # While an application is removed, its home's own record of the data decides, also as without replication.
         is_forgotten = before.host.storage.losses_count(before.slot[0]) != before.state_losses
-        is_allowed = (
+        is_unrelated = (
             not is_replicated
             or is_untied
             or is_given_up
             or (is_forgotten and writer.host is not before.host and _is_redeployed(writer, before))
-            or any(_accepts_loss(order, each) for order in self.commands(writer) for each in latest)
         )
-        if lost_s and (is_allowed or Partition.HEAL in modes):
+        orders = self._permissions.use(writer, before)
+        is_allowed = is_unrelated or any(map(accepts_loss, orders))
+        if lost_s and (is_unrelated or Partition.HEAL in modes or any(map(accepts_two_homes, orders))):
             latest[:] = [other for other in latest if other.host is not writer.host]
         else:
             latest.remove(before)
         latest.append(writer)
         if is_replicated and writer.node not in expelled(self._cluster):
             for see in self._watching:
-                see(Succession(writer, before, lost_s, modes, is_allowed))
+                see(Succession(writer, before, lost_s, modes, is_allowed, bool(orders)))
 
     def _is_unaware(self, writer: Writer, before: Writer) -> bool:
         """Whether the slot was started anew where no reachable host knows of ``before``, as in ``DataLoss``."""
@@ -141,8 +142,11 @@ class Successions:
                 return False
         return all(run.host == host.name for run in writer.had)
 
-    def _distance(self, before: Writer, writer: Writer) -> tuple[bool, float]:
-        return _has_other_writes(writer, before), self.writes.lost_s(before.had, writer.had)
+    def _distance(self, before: Writer, writer: Writer) -> tuple[float, bool, float]:
+        """Rank the sides of a split. A writer continues the side whose writes it has, however many of them it lacks."""
+        inherited = {run: until_s for run, until_s in writer.had.items() if run != writer.run or writer.store}
+        is_serving = before.host is not writer.host and before.is_reachable(self._cluster.clock.now)
+        return self.writes.lost_s(inherited, before.had), is_serving, self.writes.lost_s(before.had, writer.had)
 
 
 class SingleWriter(Checker):
@@ -161,7 +165,7 @@ class SingleWriter(Checker):
         writer, successions = succession.writer, self._successions
         for other in successions.writes.reachable():
             is_rival = other.host is not writer.host and (other.store == writer.store or other.slot == writer.slot)
-            if is_rival and not successions.is_split(writer) and not successions.is_split(other):
+            if is_rival and not successions.are_split(writer, other):
                 self.found(
                     self._cluster,
                     f"{writer.run.slot} is reachable on {writer.host.name}, and {other.run.slot} on {other.host.name}",
@@ -251,8 +255,7 @@ class CurrentData(Checker):
             return "on outdated data"
         if succession.modes == {Partition.HOLD} and lost_s:
             return f"without {lost_s:.1f} s of its writes and without a command"
-        is_moved = any(order.operation in _MOVING for order in self._successions.commands(writer))
-        if succession.modes == {Partition.HOLD} and writer.host is not before.host and not is_moved:
+        if succession.modes == {Partition.HOLD} and writer.host is not before.host and not succession.is_ordered:
             return "without a command"
         return ""
 
@@ -305,8 +308,3 @@ def _mode(host: Host, writer: Writer) -> frozenset[Partition]:
     spec = None if deployment is None else deployment.state.spec
     service = None if spec is None else spec.service(service_of(writer.run.slot))
     return frozenset(() if service is None else (service.partition,))
-
-
-def _accepts_loss(order: IssuedCommand, before: Writer) -> bool:
-    is_abandoned = order.host == before.host.name and bool(order.arguments.get("abandon_data"))
-    return is_abandoned or order.operation in ("promote", "restore_snapshot", "release")

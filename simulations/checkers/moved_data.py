@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from gary.core.io.data_requests import OfferData
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import RequestIo
-from gary.identity import Claim, DeploymentId, Slot
+from gary.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from simulations.checkers.base import Checker
 from simulations.checkers.documents import finished_moves
@@ -16,7 +17,10 @@ from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.content.host_data import TORN, written_keys
 from simulations.host import Host
-from simulations.operator_commands import CommandLog
+from simulations.operator_commands import CommandLog, IssuedCommand
+
+UNANSWERED_S: Final = 120.0
+"""How long a command without a final answer can still take effect."""
 
 
 @dataclass(slots=True)
@@ -39,7 +43,7 @@ class MovedData(Checker):
     The target must start on a consistent copy with all of the source's writes. After the final copy has begun, either
     the source continues under its old promise, or the target takes over, but never both.
 
-    This is excused if an operator has forced the cancellation or removed the application, or if the source's disk has
+    This is excused if an operator has forced its cancellation or removed the application, or if the source's disk has
     lost its records. After recovery, no staging area may be left.
     """
 
@@ -92,12 +96,21 @@ class MovedData(Checker):
             self.found(self._cluster, f"{slot} ran on both hosts after its final copy from {copy.source.name} began")
 
     def _is_excused(self, copy: _FinalCopy) -> bool:
-        orders = self._orders.of(copy.application)
-        recent = (order for order in orders if not order.is_over or (order.answered_s or 0.0) >= copy.at_s - 1.0)
-        is_overruled = any(order.operation == "remove" or order.arguments.get("force") for order in recent)
+        is_overruled = any(_overrules(order, copy) for order in self._orders.of(copy.application))
         return is_overruled or copy.source.storage.losses_count(copy.deployment) != copy.losses
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         for host in active_hosts(cluster):
             if host.data.staged:
                 yield f"{host.name} still has the staging area of a move"
+
+
+def _overrules(order: IssuedCommand, copy: _FinalCopy) -> bool:
+    """Whether ``order`` has removed the application during this move, or has cancelled this move by force."""
+    until_s = (order.answered_s or order.at_s) + (1.0 if order.is_over else UNANSWERED_S)
+    if order.is_rejected or until_s < copy.at_s:
+        return False
+    if order.operation == "cancel_move" and order.arguments.get("force"):
+        named = {order.arguments["slot"], *order.reply.get("slots", ())}
+        return not named.isdisjoint({*copy.claims, *map(service_of, copy.claims)})
+    return order.operation == "remove"

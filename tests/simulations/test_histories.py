@@ -104,6 +104,16 @@ def test_an_operator_command_allows_one_start_without_data() -> None:
     assert fake_hosts.start("db/1", 3)
 
 
+def test_a_command_without_an_answer_allows_only_one_start_without_data() -> None:
+    fake_hosts = Engines()
+    assert not fake_hosts.start("db/1", 0)
+    fake_hosts.commands.given.append(IssuedCommand("leave", "", {"abandon_data": True}, "n0", 1.0))
+    assert not fake_hosts.start("db/1", 1)
+    fake_hosts.run_command("release", app="shop", slot="db/1")
+    assert not fake_hosts.start("db/1", 0)
+    assert fake_hosts.start("db/1", 2)
+
+
 def test_a_service_that_uses_the_data_of_another_must_run_on_the_same_host() -> None:
     fake_hosts = Engines()
     assert not fake_hosts.start("db/1", 0)

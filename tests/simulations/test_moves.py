@@ -19,7 +19,7 @@ from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run
 from simulations.host import Host
-from simulations.operator_commands import CommandLog
+from simulations.operator_commands import CommandLog, IssuedCommand
 from tests.simulations.support import Safely, app, cluster_of, is_whole, replace_with_release, settled
 
 pytestmark = pytest.mark.long
@@ -387,6 +387,12 @@ def test_the_checker_detects_a_start_on_an_inconsistent_copy() -> None:
 
 def test_the_checker_detects_a_service_that_runs_on_both_hosts() -> None:
     it = stopped_with_target_cut_off()
+    now = it.cluster.clock.now
+    it.orders.given += [  # None of these concerns this move.
+        IssuedCommand("promote", "shop", {"slot": "web", "force": True}, "n0", now),
+        IssuedCommand("cancel_move", "shop", {"slot": "db", "force": True}, "n0", now),
+        IssuedCommand("remove", "shop", {}, "n0", now - 600.0),
+    ]
     it.ask("cancel_move", slot="web", force=True)  # The checker does not see this command, so nothing excuses it.
     it.cluster.run(10.0)
     assert [finding.said for finding in it.checkers[1].findings] == [

@@ -1,0 +1,104 @@
+"""An operator's command excuses only the start that it has asked for."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.spec import Partition
+from simulations.checkers.failover import CurrentData, SingleWriter, Successions
+from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.host import Host
+from simulations.operator_commands import CommandLog, IssuedCommand
+from tests.simulations.replicated import Replicated, database
+
+pytestmark = pytest.mark.long
+WEB = {"app": "shop", "slot": "web/1"}
+
+
+class World(Replicated):
+    """A database with ``hold``. A command that bypasses ``orders`` stands for a bug that does the same."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.orders = CommandLog(self.cluster)
+        successions = Successions(self.cluster, ReplicatedWrites(self.cluster), self.orders)
+        self._checkers = CurrentData(self.cluster, successions), SingleWriter(self.cluster, successions)
+        self.first = self.deploy(database(Partition.HOLD))
+        self.second, self.third = (host for host in self.cluster.hosts if host is not self.first)
+        self.cluster.run(15.0)
+
+    def order(self, operation: str, recorded_as: str = "", **arguments: Any) -> None:
+        order = self.orders.give(self.second, operation, "shop", {**WEB, **arguments})
+        order.operation = recorded_as or operation  # Gary refuses a release while there is a copy.
+        self.cluster.run(25.0)
+        assert (order.error, self.failed_checks()) == (None, set())
+
+    def bypass(self, operation: str, **arguments: Any) -> None:
+        self.cluster.answer(self.third, operation, {**WEB, **arguments})
+        self.cluster.run(10.0)
+
+    def lose(self, host: Host) -> None:
+        self.cluster.kill(host)
+        self.cluster.run(15.0)
+
+    def snapshot(self) -> str:
+        return self.cluster.answer(self.second, "snapshots", WEB)["snapshots"][0]["id"]
+
+    def failed_checks(self) -> set[str]:
+        return {checker.name for checker in self._checkers if checker.findings}
+
+
+@pytest.mark.parametrize("operation", ["promote", "release"])
+def test_a_command_that_replaces_a_home_excuses_no_later_loss(operation: str) -> None:
+    world = World()
+    world.lose(world.first)
+    world.order("promote", to=world.second.name, force=True, recorded_as=operation)
+    assert world.serving() == [world.second]
+    world.bypass("restore_snapshot", id=world.snapshot())
+    assert world.failed_checks() == {"current data"}
+
+
+def test_a_restore_excuses_going_back_only_once() -> None:
+    world = World()
+    world.order("restore_snapshot", id=(id := world.snapshot()))
+    world.bypass("restore_snapshot", id=id)
+    assert world.failed_checks() == {"current data"}
+
+
+def test_a_move_excuses_no_later_change_of_the_host() -> None:
+    world = World()
+    world.order("move", to=world.second.name)
+    world.bypass("move", to=world.third.name)
+    assert world.failed_checks() == {"current data"}
+
+
+def test_a_forced_promotion_excuses_the_old_home_but_no_third_one() -> None:
+    world = World()
+    world.cluster.cut(world.first)
+    world.cluster.run(15.0)
+    world.order("promote", to=world.second.name, force=True)
+    assert len(world.serving()) == 2
+    world.cluster.cut(world.second)
+    world.cluster.run(15.0)
+    world.bypass("promote", force=True)
+    assert world.failed_checks() == {"current data", "fence"}
+
+
+@pytest.mark.parametrize("wrong", ["", "group", "host", "time", "operation"])
+def test_an_unanswered_command_excuses_only_a_start_that_fits_it(wrong: str) -> None:
+    world = World()
+    world.lose(world.first)
+    arguments = {**WEB, "to": world.third.name, "force": True}
+    order = IssuedCommand("promote", "shop", arguments, world.third.name, world.cluster.clock.now)
+    changes: dict[str, Any] = {
+        "group": {"arguments": {**arguments, "slot": "web/2"}},
+        "host": {"arguments": {**arguments, "to": world.second.name}},
+        "time": {"at_s": order.at_s - 200.0},
+        "operation": {"operation": "restore_snapshot", "arguments": {**WEB, "id": "00000000"}},
+    }
+    world.orders.given.append(replace(order, **changes.get(wrong, {})))
+    world.bypass("promote", **arguments)
+    assert world.failed_checks() == ({"current data"} if wrong else set())
