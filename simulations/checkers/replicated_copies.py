@@ -154,7 +154,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
 
 
 def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
-    """Yield the groups that still count on a node that is gone, although another host could take its place."""
+    """Yield the groups that are changing their voters, or count on a lost node that another host could replace."""
     there, able = {host.node for host in hosts}, {host.node for host in hosts if not host.lacks_btrfs}
     for entry in active_groups(state):
         record = entry.record
@@ -169,6 +169,8 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
             yield f"a lost holder of {entry.slots[0]} is still listed"
         if record.all_voters - there and (there - record.all_voters or len(record.all_voters & there) >= 3):
             yield f"a lost voter of {entry.slots[0]} has not been replaced or dropped"
+        if len(record.voters) > 1 and record.all_voters <= there:
+            yield f"the voters of {entry.slots[0]} are still changing"
 
 
 def _copies(state: State, slot: str) -> float:
