@@ -13,7 +13,7 @@ from gary.core.io.effects import Reply
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
-from gary.runtime.base import StartRequest
+from gary.runtime.base import Container, StartRequest
 from gary.runtime.memory import MemoryEngine
 from gary.spec.platforms import platform
 from gary.storage.base import Write
@@ -77,6 +77,7 @@ class Host:
 
     - ``wall_skew_s``: the error of the wall clock. ``drift`` makes the clock run fast or slow.
     - ``is_paused``: the agent is paused.
+    - ``operator_pauses``: the ID and the start time of each container that an operator has paused.
     - ``late_s``: the maximum delay of each input. ``late_at``: when all inputs so far will have been handled.
     - ``timers``: the tokens of the active gossip timers. ``long_timers``: the very long timers and alarms.
 
@@ -99,6 +100,7 @@ class Host:
     agent: AnyAgent | None = None
     life: int = 0
     is_paused: bool = False
+    operator_pauses: set[tuple[str, float]] = field(default_factory=set)
     late_s: float = 0.0
     late_at: float = 0.0
     wall_skew_s: float = 0.0
@@ -160,6 +162,15 @@ class Host:
     def platform(self) -> str:
         """Return the host's platform in image notation, such as ``linux/amd64``."""
         return platform(self.engine.architecture)
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether its agent, its engine or its disk cannot do its work in the usual time."""
+        has_bad_engine = self.engine.is_down or self.engine_hangs or self.timing.engine_late_s
+        return bool(has_bad_engine or self.is_paused or self.late_s or self.storage.failing)
+
+    def is_paused_by_operator(self, container: Container) -> bool:
+        return container.is_paused and (container.id, container.started_at_s) in self.operator_pauses
 
     def local_s(self, now: float) -> float:
         """Convert virtual time to the host's monotonic clock, which may run fast or slow."""

@@ -24,6 +24,7 @@ from simulations.checkers.idle import GossipSettled, IdleActivity
 from simulations.checkers.images import Copies, ImageWait, SameImage
 from simulations.checkers.membership import Membership, Trust
 from simulations.checkers.mounts import SecretValues
+from simulations.checkers.paused_containers import PausedContainers
 from simulations.checkers.problems import Problems
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
@@ -73,6 +74,7 @@ def safety(disk_log: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, .
         Bounds(),
         ImageWait(),
         Problems(),
+        PausedContainers(),
     )
 
 

@@ -202,14 +202,9 @@ def _lacking(cluster: Cluster, host: Host, state: State) -> Iterator[tuple[Slot,
 
 def _can_serve(cluster: Cluster, source: Host, host: Host) -> bool:
     return not source.content_store.damages and all(
-        _has_no_fault(local)
+        not local.has_fault
         and local.agent is not None
         and other.node in local.agent.alive
         and not cluster.network.connect_error(local.address, other.address)
         for local, other in ((source, host), (host, source))
     )
-
-
-def _has_no_fault(host: Host) -> bool:
-    has_bad_engine = host.engine.is_down or host.engine_hangs or host.timing.engine_late_s
-    return not (has_bad_engine or host.is_paused or host.late_s or host.storage.failing)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from gary.host_faults import HostFault
 from gary.network.memory import MemoryNetwork, MemoryWire
-from gary.runtime.base import StartRequest
+from gary.runtime.base import ContainerState, StartRequest
 from gary.spec import Partition, Service
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
@@ -45,6 +45,8 @@ class _Replica:
     network: MemoryNetwork
     id: str
     request: StartRequest
+    is_paused: bool
+    waits_for_operator: bool
 
 
 @dataclass(slots=True)
@@ -69,14 +71,14 @@ class _Traffic:
         self._replicas: dict[_Target, dict[str, _Replica]] = {}
         self._calls: dict[_Replica, list[_Failure]] = {}
         for host in cluster.hosts:
-            for id in host.engine.living(self._now):
-                request = host.data.requests[id]
+            for container in (c for c in host.engine.present(self._now) if c.state is ContainerState.RUNNING):
+                request, waits = host.data.requests[container.id], host.is_paused_by_operator(container)
                 if host.private_network is None or request.service.is_job or request.service.schedule:
                     continue
                 for attachment in request.attachments:
                     target = attachment.network, request.service.name
                     known[target] = request
-                    replica = _Replica(host, host.private_network, id, request)
+                    replica = _Replica(host, host.private_network, container.id, request, container.is_paused, waits)
                     self._replicas.setdefault(target, {})[attachment.address] = replica
 
     def inputs(self) -> object:
@@ -129,6 +131,8 @@ class _Traffic:
         host, service = replica.host, replica.request.service
         if host.fenced_from_s(replica.id) <= self._now:
             return "is fenced"
+        if replica.is_paused:
+            return "is paused"
         if service.ingress and (host.engine_hangs or host.engine_down_since is not None):
             return "cannot resolve names"  # The engine forwards the lookups of its containers.
         if replica.request.replicated and host in (*self._stores.failing, *self._stores.hanging):
@@ -139,6 +143,8 @@ class _Traffic:
         service, replicas = self._known[target].service, self._replicas.get(target, {}).values()
         if any(not self._defect(each) and self._could_reach(origin, each.network) for each in replicas):
             limit_s = notice_s
+        elif any(each.waits_for_operator for each in replicas):
+            limit_s = math.inf
         else:
             limit_s = math.inf if _writes(service) and service.partition is Partition.HOLD else TAKEOVER_LIMIT_S
         return _Failure(f"{service.name} {cause}", notice_s, limit_s)

@@ -94,6 +94,8 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(engines.ContainerCrash, 4, hosts_max=3),
     Kind(engines.CrashLoop, 1, hosts_max=2),
     Kind(engines.HealthFlap, 1, hosts_max=2),
+    Kind(engines.ContainerPause, 4, hosts_max=3),
+    Kind(engines.ContainerUnpause, 6, hosts_max=1_000_000, needs_replication=True),
     Kind(images.RegistryDown, 2, needs_images=True),
     Kind(images.RegistrySilent, 2, needs_images=True),
     Kind(images.TagMoved, 2, hosts_max=3, needs_images=True),

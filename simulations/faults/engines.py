@@ -1,15 +1,18 @@
-"""Faults of container engines and containers: outages, hangs, false responses, crashes and failing health checks."""
+"""Faults of container engines and containers: outages, hangs, false responses, crashes, pauses and failing checks."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import ClassVar, Final
 
-from gary.runtime.base import ContainerState, Health
+from gary.runtime.base import Container, ContainerState, Health
 from simulations.faults.base import FaultContext, Undo, no_undo
+from simulations.faults.network import Isolation
 from simulations.host import Host
 from simulations.units import Seconds, Share
+
+UNPAUSE_POLL_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +171,63 @@ class HealthFlap:
         return undo if affected else None
 
 
+@dataclass(frozen=True, slots=True)
+class ContainerPause:
+    """Runs ``docker pause`` for one random running container on each host, and ``docker unpause`` when it ends."""
+
+    about: ClassVar[str] = "an operator pauses containers"
+    evidence: ClassVar[tuple[str, ...]] = ("containers_paused",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        choices = ((host, [c for c in _listed(host, world.now) if not c.is_paused]) for host in hosts)
+        affected = [(host, world.rng.choice(containers)) for host, containers in choices if containers]
+        for host, container in affected:
+            host.operator_pauses.add((container.id, container.started_at_s))
+            host.engine.set_paused(container.id, is_paused=True)
+            world.cluster.counters["containers_paused"] += 1
+
+        def undo() -> None:
+            for host, container in affected:
+                if any(c.id == container.id and host.is_paused_by_operator(c) for c in host.engine.present(world.now)):
+                    host.engine.set_paused(container.id, is_paused=False)
+                host.operator_pauses.discard((container.id, container.started_at_s))
+
+        return undo if affected else None
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerUnpause:
+    """Isolates a ``failover`` home among the hosts, and runs ``docker unpause`` once on each container that it freezes.
+
+    Other faults freeze containers too rarely to wait for them.
+    """
+
+    about: ClassVar[str] = "a home is isolated, and an operator unpauses its frozen containers"
+    evidence: ClassVar[tuple[str, ...]] = ("frozen_containers_unpaused",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        home = next((host for host in hosts if host.fences and _listed(host, world.now)), None)
+        if home is None or (reconnect := Isolation().inject(world, [home])) is None:
+            return None
+        waiting = set(_running(home, world.now))
+
+        def unpause() -> None:
+            for container in _listed(home, world.now):
+                if container.id in waiting and container.is_paused and not home.is_paused_by_operator(container):
+                    waiting.remove(container.id)
+                    home.engine.set_paused(container.id, is_paused=False)
+                    world.cluster.counters["frozen_containers_unpaused"] += 1
+            if waiting:
+                world.cluster.clock.after(UNPAUSE_POLL_S, unpause)
+
+        def undo() -> None:
+            waiting.clear()
+            reconnect()
+
+        unpause()
+        return undo
+
+
 def crash_repeatedly(
     world: FaultContext, hosts: Sequence[Host], every_s: float, fingerprints: Collection[str] = ()
 ) -> Undo:
@@ -192,6 +252,12 @@ def crash_repeatedly(
 
     end()
     return undo
+
+
+def _listed(host: Host, now: float) -> list[Container]:
+    """Return what ``docker ps`` shows to an operator: nothing if the engine does not answer."""
+    present = () if host.engine.is_down or host.engine_hangs else host.engine.present(now)
+    return [container for container in present if container.state is ContainerState.RUNNING]
 
 
 def _running(host: Host, now: float, fingerprints: Collection[str] = ()) -> list[str]:

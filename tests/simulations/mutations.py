@@ -127,6 +127,27 @@ SCENARIOS = {
         faults = [{ kind = "engine-hang", at = "20s", lasts = "35s", where = { hosts = ["n0"] } }]
         expect = { served = true }
     """,
+    "container-paused": """
+        for = "50s"
+        hosts = [{ count = 2 }]
+        deployments = [{ replicas = 2 }]
+        faults = [{ kind = "container-pause", at = "15s", lasts = "30s" }]
+    """,
+    "home-paused": """
+        for = "50s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [
+            { kind = "container-pause", at = "15s", lasts = "30s" },
+            { kind = "agent-crash", at = "20s", lasts = "1s", where = { running = "app" } },
+        ]
+    """,
+    "frozen-home-unpaused": """
+        for = "60s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [{ kind = "container-unpause", at = "15s" }]
+    """,
     "home-shut-down": """
         for = "45s"
         hosts = [{ count = 3 }]
@@ -516,6 +537,38 @@ MUTATIONS = (
         old="is_sweep or has_changed",
         new="is_sweep or (has_changed and stocks)",
         scenario="files-removed",
+    ),
+    Mutation(
+        check="pauses",
+        bug="a paused container stays healthy",
+        file="gary/core/deployments/containers/reconciler.py",
+        old="if container is not None and container.is_paused:",
+        new="if False:",
+        scenario="container-paused",
+    ),
+    Mutation(
+        check="pauses",
+        bug="a paused container is replaced",
+        file="gary/core/deployments/containers/reconciler.py",
+        old="if c is not keep]",
+        new="if c is not keep or c.is_paused]",
+        scenario="container-paused",
+    ),
+    Mutation(
+        check="pauses",
+        bug="a restarted agent thaws what an operator has paused",
+        file="gary/core/deployments/containers/freezing.py",
+        old=" and promise.reason_code is not ReasonCode.PAUSED",
+        new="",
+        scenario="home-paused",
+    ),
+    Mutation(
+        check="pauses",
+        bug="a fenced container is not frozen again after an operator has unpaused it",
+        file="gary/core/deployments/containers/freezing.py",
+        old="not self.corrected(container).is_paused",
+        new="not run.is_frozen",
+        scenario="frozen-home-unpaused",
     ),
     Mutation(
         check="fence",

@@ -1,0 +1,86 @@
+"""Check the containers that an operator has paused, and those that their agent must freeze."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gary.core.agent import Agent
+from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.io.effects import Effect, StopContainer
+from gary.core.io.fence_requests import FreezeContainer
+from gary.core.io.io_requests import RequestIo
+from gary.identity import service_of
+from gary.reasons import ReasonCode
+from gary.runtime.base import Container, ContainerState
+from simulations.checkers.base import Checker
+from simulations.cluster import Cluster
+from simulations.host import Host
+
+REACTION_S: Final = 10.0
+"""How long an agent may take to react while its host has no fault."""
+
+
+class PausedContainers(Checker):
+    """Checks how agents of the current version react to ``docker pause`` and ``docker unpause``.
+
+    - The slot of a paused container is not healthy. ``Problems`` and ``Requests`` check what follows from that.
+    - A container behind a closed fence is frozen or stopped, also after an operator has unpaused it.
+    - An agent that reports an operator's pause does not thaw that container. Before that, it may take the pause for its
+      own. It does not stop the container either, unless the service or its networks have changed.
+    """
+
+    name = "pauses"
+    about = "a paused container is reported and left alone, and a fenced one is frozen"
+    watches = (RequestIo, StopContainer)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._wrong_since_s: dict[tuple[int, str, str], float] = {}
+
+    def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        request = effect.question if isinstance(effect, RequestIo) else effect
+        if not host.operator_pauses or not isinstance(request, StopContainer | FreezeContainer):
+            return
+        container = next((c for c in host.engine.present(cluster.clock.now) if c.id == request.container_id), None)
+        if container is None or not host.is_paused_by_operator(container):
+            return
+        promise = _promise_for(host, container)
+        if promise is None or promise.reason_code is not ReasonCode.PAUSED:
+            return
+        if isinstance(request, StopContainer) and not container.labels.wiring:
+            self.found(cluster, f"{host.name} stopped {promise.slot}, which an operator has paused")
+        elif isinstance(request, FreezeContainer) and not request.is_frozen:
+            self.found(cluster, f"{host.name} thawed {promise.slot}, which an operator has paused")
+
+    def look(self, cluster: Cluster) -> None:
+        now, before, self._wrong_since_s = cluster.clock.now, self._wrong_since_s, {}
+        for host in cluster.live():
+            if not (host.fences or host.operator_pauses) or host.has_fault or host.engine_error_chance:
+                continue
+            for container in host.engine.present(now):
+                if problem := _problem(host, container, now):
+                    key = host.life, container.id, problem
+                    if now <= (since_s := before.get(key, now)) + REACTION_S:
+                        self._wrong_since_s[key] = since_s
+                    else:
+                        self.found(cluster, f"{problem} for {REACTION_S:g} s")
+
+
+def _problem(host: Host, container: Container, now: float) -> str:
+    if container.state is not ContainerState.RUNNING or (promise := _promise_for(host, container)) is None:
+        return ""
+    if container.is_paused and promise.state is PromiseState.HEALTHY:
+        return f"{host.name} has called the paused {promise.slot} healthy"
+    if not container.is_paused and host.fenced_from_s(container.id) <= now:
+        return f"{host.name} has let {promise.slot} run behind its closed fence"
+    return ""
+
+
+def _promise_for(host: Host, container: Container) -> Promise | None:
+    """Return the promise that ``container`` fulfils, if its host runs an agent of the current version."""
+    labels = container.labels
+    deployment = host.agent.deployments.get(labels.deployment) if isinstance(host.agent, Agent) else None
+    if deployment is None or (promise := deployment.state.promise(host.node, labels.slot)) is None:
+        return None
+    wanted = deployment.state.fingerprints.get((promise.generation, service_of(labels.slot)))
+    return promise if wanted == labels.fingerprint else None
