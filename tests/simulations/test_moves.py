@@ -219,6 +219,16 @@ def test_after_a_forced_cancellation_the_source_wins_and_the_target_keeps_its_co
     assert not it.checkers[1].findings
 
 
+def test_a_move_whose_source_is_cut_off_before_it_responds_is_not_reported_as_refused() -> None:
+    it = Moving()
+    it.cluster.cut(it.source)
+    it.cluster.run(2.0)
+    with pytest.raises(CommandError, match="became unreachable before it responded") as raised:
+        it.begin()
+    assert raised.value.code is ErrorCode.TIMEOUT
+    assert "may still take effect" in raised.value.hint
+
+
 def test_anonymous_volumes_do_not_fail_over_while_the_target_may_take_them() -> None:
     it = Moving(BARE)
     it.begin()

@@ -9,7 +9,7 @@ from typing import Any
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.messaging.rpc import TooManyRequests
+from gary.core.messaging.rpc import PeerLost, TooManyRequests
 from gary.core.messaging.stream_batches import Unpacker
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.errors import CommandError, ErrorCode
@@ -62,6 +62,11 @@ async def forward(
     """Let the member ``node``, which may be this one, carry out a command. ``hint`` is for errors that have none."""
     try:
         return await here.tasks.call(node, operation, {**arguments, "deployment": deployment.id}, REQUEST_TIMEOUT_S)
+    except PeerLost as error:
+        # A conflict would tell the client that nothing has changed.
+        message = f"{here.cluster.display_name(node)} became unreachable before it responded"
+        hint = "the command may still take effect; see 'gary status'"
+        raise CommandError(ErrorCode.TIMEOUT, message, hint) from error
     except CommandError as error:
         if node == here.node:
             raise

@@ -37,6 +37,10 @@ WINDOW = 16
 """The maximum number of items in flight to one client."""
 
 
+class PeerLost(CommandError):
+    """A node became unreachable before it responded. It may have got the request, or may still get it."""
+
+
 class TooManyRequests(CommandError):
     """This node has not sent a request, so the failure says nothing about the other node."""
 
@@ -178,9 +182,7 @@ class Requests:
         for id in [id for id, pending in self._open.items() if pending.node == node]:
             pending = self._open.pop(id, None)  # The callback of one failure may have cancelled another request.
             if pending is not None:
-                pending.failed(
-                    CommandError(ErrorCode.UNAVAILABLE, f"node {node} became unreachable before it responded")
-                )
+                pending.failed(PeerLost(ErrorCode.UNAVAILABLE, f"node {node} became unreachable before it responded"))
 
     def _transmit(self, pending: _PendingRequest, now: float) -> None:
         self._send(pending.node, pending.request)
