@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from gary.cli import OBJECTS_PER_COLLECTION
 from gary.cli.key_file import VARIABLE
 from tests.examples import EXAMPLES
 
@@ -28,6 +29,11 @@ def pytest_configure() -> None:
     """Let the tests' commands be interrupted. They would inherit a background job's ignored SIGINT."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_sessionstart() -> None:
+    """Collect garbage as rarely as the CLI does. With Python's default, it takes about 8% of the tests' time."""
+    gc.set_threshold(OBJECTS_PER_COLLECTION)
 
 
 def pytest_collection_finish() -> None:

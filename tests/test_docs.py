@@ -14,6 +14,7 @@ import textwrap
 import threading
 import tomllib
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import parse_qs, urlsplit
@@ -154,11 +155,17 @@ def test_every_command_that_a_page_shows_parses(path: Path) -> None:
 def test_every_test_and_file_that_a_page_names_exists(path: Path) -> None:
     code = re.findall(r"`([^`\n]+)`", _prose(path.read_text(encoding="utf-8")))
     named = {word for word in code if re.fullmatch(r"test_[a-z0-9_]+", word)}
-    assert named <= _all_tests() | {file.stem for file in (REPOSITORY / "tests").rglob("*.py")}
+    assert named <= _all_tests() | _test_modules()
     files = {word for word in code if re.fullmatch(r"(?:gary|gossip|crdt|simulations|tests|docs)/[\w/.]+", word)}
     assert not [name for name in sorted(files) if not (REPOSITORY / name).exists()]
 
 
+@cache
+def _test_modules() -> set[str]:
+    return {file.stem for file in (REPOSITORY / "tests").rglob("*.py")}
+
+
+@cache
 def _all_tests() -> set[str]:
     files = [*(REPOSITORY / "tests").rglob("test_*.py"), *REPOSITORY.glob("g*/**/testing.py")]
     return {name for file in files for name in re.findall(r"def (test_[a-z0-9_]+)", file.read_text(encoding="utf-8"))}

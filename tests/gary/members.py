@@ -48,7 +48,7 @@ from gary.storage.base import AppendChanges, PutSnapshot
 from tests.gary.facts import G1, NODES, promise, room, service, spec
 
 ID: DeploymentId = "d" * 32
-EPOCH_CHANGES = 100
+EPOCH_CHANGES = 30
 
 _actors = itertools.count(1)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import importlib
 import os
+import re
 import select
 import signal
 from pathlib import Path
@@ -15,6 +16,7 @@ from gary.syscalls import memfd_create, pidfd_open, setns, spawn_session
 
 REPOSITORY = Path(__file__).parents[2]
 VARY_BY_BUILD = ("errno", "fcntl", "os", "resource", "select", "signal", "socket", "ssl", "time")
+IMPORTS_ONE = re.compile(rf"(?:import|from) (?:{'|'.join(VARY_BY_BUILD)})\b")
 WRITE = os.O_WRONLY | os.O_CREAT
 
 
@@ -24,7 +26,8 @@ def test_this_python_has_every_name_that_gary_uses_of_the_modules_that_vary_by_b
         name
         for package in ("crdt", "gary", "gossip", "simulations")
         for file in (REPOSITORY / package).rglob("*.py")
-        for name in _names_used(ast.parse(file.read_text()))
+        if IMPORTS_ONE.search(source := file.read_text())
+        for name in _names_used(ast.parse(source))
     }
     assert ("os", "killpg") in used
     assert not {(module, name) for module, name in used if not hasattr(importlib.import_module(module), name)}
