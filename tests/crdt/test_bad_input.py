@@ -74,6 +74,7 @@ def test_a_forged_change_with_a_valid_checksum_is_refused_or_applied_as_encoded(
     keeps_working(target)
 
 
+@pytest.mark.long
 def test_a_change_with_any_byte_forged_leaves_the_replica_intact() -> None:
     target, change = lively()
     before = state(target)
@@ -87,6 +88,7 @@ def test_a_change_with_any_byte_forged_leaves_the_replica_intact() -> None:
     keeps_working(target)
 
 
+@pytest.mark.long
 def test_a_compressed_change_that_inflates_too_far_is_refused_before_it_does() -> None:
     target, _ = lively()
     before = state(target)

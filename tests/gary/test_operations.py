@@ -45,6 +45,7 @@ def test_names_and_routes_are_unique():
     assert (len(rows), len(routes)) == (len(OPERATIONS), len(set(routes)))
 
 
+@pytest.mark.long
 def test_only_the_dispatcher_replies_and_no_handler_waits_through_a_callback():
     files = {*(CORE / "commands").rglob("*.py"), CORE / "moves" / "planning.py"}
     files -= {CORE / "commands" / "dispatch.py", CORE / "commands" / "access.py"}
@@ -58,7 +59,8 @@ def test_only_the_dispatcher_replies_and_no_handler_waits_through_a_callback():
 
 
 def test_no_cleanup_in_the_core_waits():
-    blocks = (node for file in CORE.rglob("*.py") for node in ast.walk(ast.parse(file.read_text())))
+    sources = (file.read_text() for file in CORE.rglob("*.py"))
+    blocks = (node for source in sources if "finally" in source for node in ast.walk(ast.parse(source)))
     cleanups = [line for block in blocks if isinstance(block, ast.Try) for line in block.finalbody]
     assert cleanups
     assert not [node.lineno for line in cleanups for node in ast.walk(line) if isinstance(node, ast.Await)]
@@ -73,6 +75,7 @@ def test_the_guide_to_adding_a_command_quotes_the_code():
         assert " ".join(code.split()) in " ".join((root / path).read_text().split()), path
 
 
+@pytest.mark.long
 def test_the_archive_of_a_release_would_have_every_handler():
     root = CORE.parents[1]
     sources = {str(file.relative_to(root)): file.read_text() for file in (root / "gary").rglob("*.py")}

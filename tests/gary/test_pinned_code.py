@@ -169,12 +169,14 @@ def test_the_package_of_an_extension_is_pinned_when_it_is_first_imported(extensi
     assert run_pinned(extension, "import extension", "import extension.late").stdout == "the old version\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["extension", "added"])
 def test_a_package_that_was_installed_before_its_first_import_is_refused(extension: Path, module: str) -> None:
     errors = run_pinned(extension, "import time; time.sleep(0.05)", f"import {module}").stderr
     assert re.search(f"ImportError: .*{module}.* has changed since the agent started.*restart the agent", errors)
 
 
+@pytest.mark.long
 def test_a_replaced_module_is_refused_if_no_file_descriptor_was_free_for_it(extension: Path) -> None:
     limit = "resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))"
     assert "restart the agent" in run_pinned(extension, "import extension", "import extension.late", limit).stderr

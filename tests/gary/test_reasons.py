@@ -46,6 +46,7 @@ def test_the_strings_that_transports_and_runtimes_report_never_change():
     ]
 
 
+@pytest.mark.long
 def test_release_0_2_and_this_version_read_each_other_s_reasons():
     module = release_of("0.2.0").module
     reconciler = module("gary.core.deployments.reconciler")

@@ -418,6 +418,7 @@ def test_31_tombstones_expire_and_are_not_taken_up_again_from_others(down: Calla
     assert solo.status(2) is None
 
 
+@pytest.mark.long
 def test_32_a_third_of_the_nodes_failing_at_once_leaves_the_others_agreeing() -> None:
     for seed in range(3):
         network, hosts = settled_cluster(seed, 12)
@@ -436,6 +437,7 @@ def test_32_with_asymmetric_loss_the_remaining_views_agree() -> None:
     assert all(network.died_at(host, other) is None for host in hosts[:7] for other in hosts[:7])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sides", [(1, 1), (1, 4), (2, 3)])
 def test_33_a_partition_longer_than_every_suspicion_timeout_heals_by_itself(sides: tuple[int, int]) -> None:
     for seed in range(3):

@@ -40,6 +40,7 @@ def test_a_silent_node_among_five_is_declared_dead_by_all_within_about_three_sec
     assert max(times) < 3.8
 
 
+@pytest.mark.long
 def test_the_last_of_five_declares_all_others_dead_within_five_seconds() -> None:
     for seed in SEEDS:
         network, hosts = settled_cluster(seed)
@@ -47,6 +48,7 @@ def test_the_last_of_five_declares_all_others_dead_within_five_seconds() -> None
         network.wait(lambda h=hosts: hold_dead(h[:1], h[1:]), 5.0)  # type: ignore[misc]
 
 
+@pytest.mark.long
 def test_a_killed_process_is_declared_dead_sooner_than_a_silent_one() -> None:
     times = []
     for seed in SEEDS:
@@ -64,6 +66,7 @@ def test_a_member_that_others_reach_is_not_declared_dead_by_one_that_cannot() ->
     assert all(network.died_at(host, other) is None for host in hosts for other in hosts)
 
 
+@pytest.mark.long
 def test_five_per_cent_loss_causes_no_false_deaths() -> None:
     network, hosts = settled_cluster(3)
     network.loss = 0.05
@@ -86,6 +89,7 @@ def test_advertisements_from_both_sides_of_a_partition_reach_all_after_it_heals(
     network.wait(lambda: all(host.swim.directory.names() == names for host in hosts), 8.0)
 
 
+@pytest.mark.long
 def test_the_dead_are_dialled_at_a_rate_that_does_not_grow_with_the_cluster() -> None:
     for count in (5, 25):
         network, hosts = settled_cluster(6, count)
@@ -100,6 +104,7 @@ def test_the_dead_are_dialled_at_a_rate_that_does_not_grow_with_the_cluster() ->
 # State sync (anti-entropy)
 
 
+@pytest.mark.long
 def test_an_idle_cluster_sends_only_probes_and_their_size_does_not_grow_with_it() -> None:
     rates = []
     for count in (5, 30):
@@ -203,6 +208,7 @@ def test_an_answer_is_cut_into_pieces() -> None:
 # Convergence under any network faults
 
 
+@pytest.mark.long
 @settings(max_examples=15)
 @given(
     seed=st.integers(0, 10_000),

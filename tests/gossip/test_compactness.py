@@ -66,8 +66,9 @@ def learn(solo: Solo, members: Sequence[Member]) -> None:
         solo.hears(2, Records(tuple(Claim(known) for known in piece), ()))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("traced")
-@pytest.mark.parametrize("count", [2000, pytest.param(8000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [2000, 8000])
 def test_a_member_takes_under_half_a_kilobyte_of_memory_at_any_cluster_size(count: int) -> None:
     solo = Solo()
     learn(solo, all_members(REMEMBERED + 1))
@@ -121,6 +122,7 @@ def test_thousands_of_members_that_join_and_leave_leak_no_memory() -> None:
     assert allocated_bytes() - before < 16 * 1024
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("traced")
 def test_cores_in_one_process_share_the_tables_of_a_formed_cluster() -> None:
     members = all_members(5000)

@@ -131,6 +131,7 @@ def test_a_member_that_disconnects_is_probed_at_once_and_not_suspected() -> None
     assert solo.changes(4) == []
 
 
+@pytest.mark.long
 def test_in_a_large_cluster_only_some_probe_a_member_that_disconnects_from_all() -> None:
     looking = 0
     for seed in range(40):
@@ -353,6 +354,7 @@ def test_a_node_that_gets_an_ack_from_a_suspect_does_not_accuse_it() -> None:
     assert all(solo.swim.node not in claim.accusers for claim in solo.said_about(2))
 
 
+@pytest.mark.long
 def test_in_a_large_cluster_only_some_probe_a_suspect_out_of_turn() -> None:
     config = SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50, probe_early_peers=10)
     probing = 0

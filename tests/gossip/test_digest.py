@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -244,6 +245,7 @@ def test_few_of_the_relays_to_a_refusing_member_probe_it_themselves() -> None:
     assert sum(host.swim.counters().get("probes_failed", 0) for host in hosts) < 40
 
 
+@pytest.mark.long
 def test_a_member_declared_dead_gets_news_from_only_some_of_a_large_cluster() -> None:
     network = Network(seed=2)
     hosts = network.formed(150)

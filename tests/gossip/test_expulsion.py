@@ -250,6 +250,7 @@ def test_an_expelled_node_that_keeps_running_is_invisible_and_adds_no_idle_traff
     assert (network.bytes_sent - bytes_before) / 5 / 20 < 300
 
 
+@pytest.mark.long
 def test_a_cluster_stays_stable_while_only_half_knows_of_an_expulsion_and_then_converges() -> None:
     network, hosts = settled_cluster(6)
     victim, knowing, uninformed = hosts[5], hosts[:3], hosts[3:5]

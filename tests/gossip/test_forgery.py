@@ -103,6 +103,7 @@ def events_since(hosts: list[Agent], start: float) -> list[Effect]:
     return [event for host in hosts for at, event in host.events if at > start]
 
 
+@pytest.mark.long
 def test_frames_replayed_by_their_sender_change_nothing() -> None:
     network, hosts = eventful_history()
     before, start = views(hosts), network.now

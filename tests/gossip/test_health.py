@@ -68,6 +68,7 @@ def test_a_refused_probe_in_a_cluster_of_two_does_not_count_against_this_node() 
 # Stalls
 
 
+@pytest.mark.long
 def test_a_stalled_node_declares_no_member_dead_because_of_the_stall() -> None:
     for stall_s in (1.0, 10.0, 600.0):
         network, hosts = settled_cluster(2, 5)

@@ -71,6 +71,7 @@ def forged(victim: Member) -> dict[str, Claim]:
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", forged(member(VICTIM, Status.ALIVE)))
 @pytest.mark.parametrize("also_to_the_victim", [True, False])
 def test_repeated_forged_updates_never_mark_a_responsive_member_down(lie: str, also_to_the_victim: bool) -> None:
@@ -274,6 +275,7 @@ def test_the_total_size_of_advertisements_is_bounded_and_those_of_dead_members_a
     assert solo.swim.directory.size_bytes == 900
 
 
+@pytest.mark.long
 def test_state_caused_by_a_hostile_member_is_bounded() -> None:
     solo = Solo(config=SwimConfig(members_max=200), knows=[2, 3])
     for turn in range(50):

@@ -212,6 +212,7 @@ def test_nodes_that_crashed_together_merge_again_after_forming_separate_groups(s
     network.wait(lambda: network.see_each_other(again), 40.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sides", [(1, 1), (1, 4), (2, 3), (3, 3)])
 def test_a_partition_that_lasts_until_the_others_are_forgotten_heals_by_itself(sides: tuple[int, int]) -> None:
     network = Network(seed=3, config=SwimConfig(forget_after_s=120.0))
@@ -229,6 +230,7 @@ def test_a_partition_that_lasts_until_the_others_are_forgotten_heals_by_itself(s
     assert all(host.swim.directory.names() == tuple(f"app-{host.index}" for host in hosts) for host in hosts)
 
 
+@pytest.mark.long
 def test_long_dead_members_are_redialled_until_most_members_are_alive() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=60.0), knows=[2, 3])
     solo.answering = (3,)
@@ -265,6 +267,7 @@ def test_a_node_that_left_redials_no_peers() -> None:
     assert solo.sent_at(2, Ping) == []
 
 
+@pytest.mark.long
 def test_a_restarted_node_redials_forgotten_peers_rarely_and_for_a_limited_time() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=3600.0))
     solo.perform(solo.swim.start(solo.now, [Peer(node_id(number), address_of(number)) for number in (2, 3, 4)]))

@@ -56,6 +56,7 @@ def test_news_reaches_nearly_all_of_fifty_nodes_within_a_few_rounds_despite_loss
     assert missed <= 8
 
 
+@pytest.mark.long
 def test_news_reaches_every_node_of_a_small_cluster() -> None:
     for seed in range(20):
         network, hosts = settled_cluster(5, seed)

@@ -359,6 +359,7 @@ async def echo_process(number: int, asker: Node) -> AsyncIterator[tuple[asyncio.
         await process.wait()
 
 
+@pytest.mark.long
 async def test_a_peer_that_was_killed_is_refused_at_the_next_send() -> None:
     async with nodes(TransportConfig(node_id(1), BIND)) as (alice,), echo_process(2, alice) as (process, peer):
         for lane in Lane:
@@ -371,6 +372,7 @@ async def test_a_peer_that_was_killed_is_refused_at_the_next_send() -> None:
         assert (await alice.heard.failure(peer)).reason == "connection refused"
 
 
+@pytest.mark.long
 def test_a_stopped_peer_blocks_no_others_and_is_disconnected_only_if_it_stays_stopped() -> None:
     async def test(loop: ClockAhead) -> None:
         configs = (TransportConfig(node_id(1), BIND, queue_frames_max=20), TransportConfig(node_id(3), BIND))

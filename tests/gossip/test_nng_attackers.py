@@ -161,6 +161,7 @@ async def test_impersonation_is_counted_and_disconnects(authority: Authority, ev
         assert {received.sender for received in alice.heard.frames} == {BOB}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "garbage",
     [b"", b"\xff" * 100, b"gary", hello(EVE), frames(b"x" * 99)[:-1], frames(taken=77), bytes(9)],
@@ -197,6 +198,7 @@ async def test_frames_over_the_limit_are_not_delivered(authority: Authority, eve
         assert not [received for received in alice.heard.frames if len(received.frame) > 1_000]
 
 
+@pytest.mark.long
 async def test_a_node_keeps_only_its_newest_connections(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
         most = connections.ACCEPTED_OF_NODE_MAX
@@ -217,6 +219,7 @@ async def test_a_node_keeps_only_its_newest_connections(authority: Authority, ev
         assert b"the oldest" not in {received.frame for received in alice.heard.frames}
 
 
+@pytest.mark.long
 async def test_connections_without_a_hello_are_limited_per_node(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
         socks = [await eve.connect(alice) for _ in range(2 * connections.ACCEPTED_OF_NODE_MAX)]
@@ -225,6 +228,7 @@ async def test_connections_without_a_hello_are_limited_per_node(authority: Autho
         assert surplus == len(socks) - connections.ACCEPTED_OF_NODE_MAX
 
 
+@pytest.mark.long
 async def test_connections_without_a_hello_are_limited_without_tls_too() -> None:
     async with started(ALICE, None) as alice, started(BOB, None) as bob:
         bob.tell(alice, b"before")
@@ -277,6 +281,7 @@ def left_behind(node: Node) -> int:
     return count
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     not handshake_limiter.HandshakeLimiter.works_here(), reason="leaked descriptors can be listed only on Linux"
 )
@@ -334,6 +339,7 @@ sys.stdin.readline()
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     not handshake_limiter.HandshakeLimiter.works_here(), reason="pending connections can be listed only on Linux"
 )

@@ -214,6 +214,7 @@ async def test_guests_are_limited_and_evict_no_members(authority: Authority, mon
         assert one.transport.counters()["dials"] == 0
 
 
+@pytest.mark.long
 async def test_guests_of_one_name_leave_room_for_others(authority: Authority) -> None:
     async with contextlib.AsyncExitStack() as stack:
         one = await stack.enter_async_context(started(ONE, authority.credentials(ONE)))
@@ -249,6 +250,7 @@ def test_a_guest_that_stays_too_long_is_disconnected() -> None:
 # -- other clients
 
 
+@pytest.mark.long
 async def test_garbage_partial_handshakes_and_idle_connections_block_no_peers(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         host, port = split_address(one.transport.address)

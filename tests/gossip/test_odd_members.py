@@ -38,6 +38,7 @@ def test_a_member_whose_clock_runs_at_another_rate_is_a_member_like_others(rate:
     network.wait(lambda: hold_dead(hosts[:5], hosts[5:]), 8.0)
 
 
+@pytest.mark.long
 def test_a_member_that_answers_probes_but_drops_gossip_harms_no_others() -> None:
     network, hosts = settled_cluster(3, 10)
     deaf, *others = hosts

@@ -53,6 +53,7 @@ def test_make_suggests_uv_if_no_python_is_supported(tmp_path: Path, target: str,
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (14, False), (15, False)])
 def test_the_build_backend_suggests_uv_if_python_is_unsupported(minor: int, is_refused: bool) -> None:
     code = f"import sys, setuptools.build_meta; sys.version_info = (3, {minor}, 0)\n"

@@ -49,11 +49,13 @@ def test_an_installation_gives_nothing_to_a_user_named_gary_or_to_the_members_of
     assert allowed_after(tmp_path, "useradd -U gary", "useradd -U -G gary web", INSTALL, UPGRADE) == set()
 
 
+@pytest.mark.long
 def test_a_purge_removes_the_choice_of_the_group(tmp_path: Path) -> None:
     allowed_after(tmp_path, "useradd -U gary", INSTALL, f"sh {SCRIPTS}/postrm purge")
     assert not (tmp_path / "etc/systemd/system/gary.service.d").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", ["", "useradd -U gary"])
 def test_an_upgrade_keeps_only_the_users_whom_an_admin_has_added(tmp_path: Path, before: str) -> None:
     added = "useradd -U -G gary alice", "useradd -g gary robot", "useradd -U stranger"
@@ -61,6 +63,7 @@ def test_an_upgrade_keeps_only_the_users_whom_an_admin_has_added(tmp_path: Path,
     assert ("gary-socket" in (tmp_path / "etc/group").read_text()) is bool(before)
 
 
+@pytest.mark.long
 def test_an_upgrade_does_not_bring_back_a_user_whom_an_admin_has_removed(tmp_path: Path) -> None:
     added = "useradd -U gary", "useradd -U -G gary alice", "usermod -aG gary gary"
     assert allowed_after(tmp_path, *added, UPGRADE, "gpasswd -d alice gary-socket", UPGRADE) == {"gary"}

@@ -30,6 +30,11 @@ SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
 """``make soak`` repeats each test with a second seed."""
 
 
+def long(*values: object) -> object:
+    """Return one set of parameters that CI tries, but ``make test`` does not."""
+    return pytest.param(*values, marks=pytest.mark.long)
+
+
 def soak(*values: object) -> object:
     """Return one set of parameters that only ``make soak`` tries."""
     return pytest.param(*values, marks=pytest.mark.soak)

@@ -12,7 +12,7 @@ from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, error_in
 from gary.operations import OPERATIONS
 from gary.roles import Role
-from tests.simulations.support import app, asked, cluster_of, replace_with_release, settled
+from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled
 
 _VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
@@ -165,7 +165,8 @@ def test_every_role_is_tried_and_every_operation_has_a_caller():
 
 @pytest.mark.parametrize(
     ("caller", "release"),
-    [(caller, "") for caller in PERMITTED] + [(c, "0.14.0") for c in PERMITTED if c != "key socket"],
+    [(caller, "") if caller in ("member", "viewer") else long(caller, "") for caller in PERMITTED]
+    + [long(caller, "0.14.0") for caller in PERMITTED if caller != "key socket"],
 )
 def test_a_caller_may_run_exactly_its_operations(caller, release):
     scene, accepted, last = Scene(release, caller), set(), "leave" if caller == "socket" else "remove"

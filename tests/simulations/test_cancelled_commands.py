@@ -47,6 +47,7 @@ def leftovers(cluster):
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_command_that_is_cancelled_at_any_time_leaves_nothing_behind(name):
     cluster = settled(cluster_of(3, 1), app(3))

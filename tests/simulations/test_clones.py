@@ -76,6 +76,7 @@ def test_nodes_of_an_older_release_answer_a_clone() -> None:
     assert _original_of(clone) == original.address
 
 
+@pytest.mark.long
 def test_a_clone_finds_an_original_that_has_moved_since_the_copy() -> None:
     cluster, original, clone = _cloned()
     clone.address = original.address
@@ -86,6 +87,7 @@ def test_a_clone_finds_an_original_that_has_moved_since_the_copy() -> None:
     assert _is_known(cluster, original)
 
 
+@pytest.mark.long
 def test_a_clone_that_reaches_only_the_peers_does_not_start() -> None:
     cluster, original, clone = _cloned()
     cluster.network.impair(Impairment(lambda *ends: set(ends) == {original.address, clone.address}, None))
@@ -93,6 +95,7 @@ def test_a_clone_that_reaches_only_the_peers_does_not_start() -> None:
     assert _original_of(clone) == original.address
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_host", [False, True])
 def test_a_clone_waits_for_an_original_that_is_briefly_down(with_host: bool) -> None:
     cluster, original, clone = _cloned()
@@ -102,6 +105,7 @@ def test_a_clone_waits_for_an_original_that_is_briefly_down(with_host: bool) -> 
     assert (clone.agent, _original_of(clone)) == (None, original.address)
 
 
+@pytest.mark.long
 def test_a_clone_that_has_started_gives_way_to_an_original_that_boots_soon() -> None:
     cluster, original, clone = _cloned()
     cluster.kill(original)
@@ -172,6 +176,7 @@ def test_a_failed_copy_names_the_lost_address_of_its_source() -> None:
     assert f"cannot copy from {home.name}: {gone.cause}" in str(world.cluster.answer(home, "status", {"app": "shop"}))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "keeps_address", "within_s"), [(3, True, 0.6), (1, False, 5.6)])
 def test_new_hardware_does_not_wait_with_the_same_address_or_without_peers(
     count: int, keeps_address: bool, within_s: float
@@ -212,6 +217,7 @@ def test_the_stale_data_of_a_clone_that_became_a_new_node_is_never_served(is_rep
         assert not world.serving()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [AddressChange(), Clone(), FirewallFlush()], ids=name_of)
 def test_each_replica_runs_once_after_the_fault(fault: Fault) -> None:
     cluster, host, _ = _cloned()

@@ -33,6 +33,7 @@ def test_a_build_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert list(tmp_path.iterdir()) == [build]
 
 
+@pytest.mark.long
 def test_concurrent_builds_share_one_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_compiler(monkeypatch)
     build = compiled(tmp_path / "first")
@@ -42,6 +43,7 @@ def test_concurrent_builds_share_one_result(tmp_path: Path, monkeypatch: pytest.
     assert [file.name for file in cache.iterdir()] == [build.name]
 
 
+@pytest.mark.long
 def test_a_failed_build_reports_the_reason_and_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_compiler(monkeypatch, code=1)
     with pytest.raises(CompilationFailed, match=r"the reason\nInstall a C compiler"):

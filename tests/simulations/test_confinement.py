@@ -64,6 +64,7 @@ def volume(name):
     return Mount(MountType.VOLUME, name, f"/{name}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shared", ["secret.token", "proxy"])
 def test_a_rollback_adds_a_secret_or_network_only_for_a_key_that_may_use_it(shared):
     scene = with_secret()
@@ -75,6 +76,7 @@ def test_a_rollback_adds_a_secret_or_network_only_for_a_key_that_may_use_it(shar
     assert scene.run("rollback", app="shop", generation=2)["generation"] == 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["deploy", "admin"])
 def test_a_revoked_key_cannot_join_a_network_with_the_proof_that_it_has_seen(role):
     scene = Scene()
@@ -92,6 +94,7 @@ def test_a_revoked_key_cannot_join_a_network_with_the_proof_that_it_has_seen(rol
     assert not scene.state.spec.networks
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "backup",
     [
@@ -111,6 +114,7 @@ def test_a_deployer_does_not_weaken_the_backups(backup):
     assert "x-gary.backup of a service" in scene.refusal("deploy", spec=to_json(empty))
 
 
+@pytest.mark.long
 def test_a_deployer_does_not_get_the_credentials_of_a_claim_command():
     scene = with_secret()
     scene.grant("deploy", "secret.token")
@@ -154,6 +158,7 @@ def test_a_deployer_cannot_publish_a_port_of_the_agents(form):
     assert f"port {port}/tcp, which Gary uses" in scene.refusal("deploy", spec=to_json(scene.changed(**service)))
 
 
+@pytest.mark.long
 def test_an_upload_is_not_included_in_the_data_as_a_path_of_the_host():
     scene = Scene()
     scene.grant("deploy")
@@ -167,6 +172,7 @@ def test_an_upload_is_not_included_in_the_data_as_a_path_of_the_host():
     assert scene.run("deploy", spec=to_json(scene.changed(mounts=(zone,))))["generation"] == 2
 
 
+@pytest.mark.long
 def test_an_image_without_an_id_is_not_uploaded():
     scene = Scene()
     scene.grant("deploy")
@@ -176,6 +182,7 @@ def test_an_image_without_an_id_is_not_uploaded():
     )
 
 
+@pytest.mark.long
 def test_hosts_are_told_to_check_the_volumes_that_no_admin_has_deployed():
     scene = Scene(mounts=(volume("pages"),))
     scene.grant("deploy")
@@ -189,6 +196,7 @@ def test_hosts_are_told_to_check_the_volumes_that_no_admin_has_deployed():
     assert not scene.state.spec.services[0].is_confined
 
 
+@pytest.mark.long
 def test_until_the_upgrade_is_finished_a_deployer_adds_no_ambiguous_volume_and_no_mark():
     scene = Scene("0.15.0")
     scene.grant("deploy")
@@ -198,6 +206,7 @@ def test_until_the_upgrade_is_finished_a_deployer_adds_no_ambiguous_volume_and_n
     assert scene.state.format < 8
 
 
+@pytest.mark.long
 def test_a_forged_backup_gives_no_secret_through_an_admins_restore():
     scene = with_secret()
     forged = replace(scene.changed(files=(TOKEN,)), backup=BACKUP, restore=Restore("a" * 8, "b" * 8, ()))
@@ -208,6 +217,7 @@ def test_a_forged_backup_gives_no_secret_through_an_admins_restore():
 # The application's own directory
 
 
+@pytest.mark.long
 def test_the_writable_relative_mounts_of_a_deployer_are_in_the_directory_of_its_application():
     scene = Scene()
     scene.grant("deploy")
@@ -221,6 +231,7 @@ def test_the_writable_relative_mounts_of_a_deployer_are_in_the_directory_of_its_
         assert "host access" in scene.refusal("deploy", spec=to_json(scene.changed(mounts=mounts)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("declining", "source"), [(0, "/builds/shop/data"), (1, "/builds/shop/data"), (2, f"{OWN}/data")]
 )
@@ -235,6 +246,7 @@ def test_a_relative_mount_keeps_the_users_path_unless_every_host_declines_it(dec
     assert deployment.state.services["web"].mounts[0].source == source
 
 
+@pytest.mark.long
 def test_a_deployer_keeps_a_domain_but_adds_none():
     shop, blog = ((("traefik.http.routers.a.rule", f"Host(`{name}.example.com`)"),) for name in ("shop", "blog"))
     scene = Scene(labels=shop)
@@ -247,6 +259,7 @@ def test_a_deployer_keeps_a_domain_but_adds_none():
 # Revocation
 
 
+@pytest.mark.long
 def test_a_detached_container_ends_with_the_access_of_its_key():
     scene = Scene()
     scene.grant("deploy")
@@ -265,6 +278,7 @@ def test_a_detached_container_ends_with_the_access_of_its_key():
     assert scene.cluster.run_until(lambda: not one_offs(scene.cluster), 15.0)
 
 
+@pytest.mark.long
 def test_one_command_revokes_a_key_for_ever_also_on_a_member_that_is_down():
     scene = Scene()
     cluster, key = scene.cluster, KEY.public.hex()

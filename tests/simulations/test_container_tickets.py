@@ -54,6 +54,7 @@ def test_every_replica_is_reached_through_every_node_and_its_own_node_logs_who_a
         assert refused.value.code is code
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", ["key", "relay"])
 def test_an_operators_tickets_are_revoked_on_every_node_and_those_of_a_socket_stay(loss: str) -> None:
     scene = Scene()
@@ -66,6 +67,7 @@ def test_an_operators_tickets_are_revoked_on_every_node_and_those_of_a_socket_st
     assert valid(scene, tickets) == [False] * 3 + [True] * 3
 
 
+@pytest.mark.long
 def test_expelling_a_member_revokes_the_tickets_that_it_has_seen() -> None:
     scene = Scene()
     tickets = [ticket(scene, scene.relay, f"web/{index}") for index in (1, 2, 3)]
@@ -75,6 +77,7 @@ def test_expelling_a_member_revokes_the_tickets_that_it_has_seen() -> None:
     assert valid(scene, tickets) == [False] * 3
 
 
+@pytest.mark.long
 def test_a_replica_on_an_older_node_is_refused_with_its_version() -> None:
     cluster = Cluster(2, seed=1)
     new, old = cluster.hosts
@@ -85,6 +88,7 @@ def test_a_replica_on_an_older_node_is_refused_with_its_version() -> None:
         list(cluster.operator(new).command(ops.CONTAINER_TICKET, {"app": "shop", "slot": "web", "kind": "exec"}))
 
 
+@pytest.mark.long
 def test_a_plain_process_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = Scene()
     monkeypatch.setattr(Engines, "runtime_of", lambda *_: "process")

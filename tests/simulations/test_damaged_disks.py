@@ -37,6 +37,7 @@ def members(cluster: Cluster) -> tuple[set[str], set[str]]:
     return set(named), set(holders)
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("key", ["seed", "epoch"])
 def test_a_host_with_a_new_identity_takes_over_the_documents_and_containers_of_the_old_one(seed: int, key: str) -> None:
@@ -59,6 +60,7 @@ def test_a_host_with_a_new_identity_takes_over_the_documents_and_containers_of_t
     assert safety.violations == []
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize(("table", "key"), [(Table.NODE, "cluster"), (Table.NODE, "secret"), (Table.TRUST, "root")])
 def test_a_host_that_has_forgotten_its_cluster_can_rejoin_with_its_deployments(

@@ -73,6 +73,7 @@ def test_each_service_starts_when_its_dependencies_meet_their_conditions(cluster
     assert is_whole(cluster, cluster.hosts[0])
 
 
+@pytest.mark.long
 def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Cluster) -> None:
     cluster.run(30.0)
     deploy(cluster, MIGRATE="bad", WEB="2")
@@ -89,6 +90,7 @@ def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Clust
     assert web(cluster) == ("healthy", True, "")
 
 
+@pytest.mark.long
 def test_a_required_dependency_on_a_down_host_blocks_an_update_but_not_a_failover(cluster: Cluster) -> None:
     cluster.run(30.0)
     kill_host_of(cluster, "db/1")

@@ -84,6 +84,7 @@ def test_a_host_that_is_down_is_listed_and_one_that_left_is_not() -> None:
     assert (verdict, "n2" in message, "n3" in message) == ("warning", True, False)
 
 
+@pytest.mark.long
 def test_a_cluster_that_has_no_room_for_the_loss_of_a_host_gets_a_warning() -> None:
     cluster = Cluster(0, seed=1)
     first, second, third = (cluster.add(containers_max=4) for _ in range(3))
@@ -101,6 +102,7 @@ def test_a_cluster_that_has_no_room_for_the_loss_of_a_host_gets_a_warning() -> N
         assert verdicts(cluster, host)["capacity"] == ("warning", f"{lack}; the loss of n1 would not fit either")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["draining", "engine down"])
 def test_a_node_that_accepts_no_replicas_offers_no_room(cause: str) -> None:
     cluster = settled(cluster_of(2, seed=1), app(2, ports=(Port(80, host=8080),)))
@@ -118,6 +120,7 @@ def test_a_node_that_accepts_no_replicas_offers_no_room(cause: str) -> None:
     assert [node["host_ports"] for node in shown] == [["8080/tcp"], []]
 
 
+@pytest.mark.long
 def test_an_engine_and_a_disk_that_fail_are_problems_with_their_reasons() -> None:
     cluster = settled(cluster_of(3, seed=1), app(3))
     host = cluster.hosts[0]
@@ -140,6 +143,7 @@ def test_an_address_that_peers_cannot_connect_to_is_detected() -> None:
     assert verdicts(cluster, cluster.hosts[1])["address"][0] == "ok"
 
 
+@pytest.mark.long
 def test_dial_backs_go_only_to_cluster_nodes_and_are_limited_in_number() -> None:
     cluster = cluster_of(12, seed=1)
     dialled: list[tuple[str, str]] = []

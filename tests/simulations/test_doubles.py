@@ -24,6 +24,7 @@ def others(cluster: Cluster, *down: Host) -> list[Host]:
     return [host for host in cluster.hosts if host not in down]
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("index", [0, 3])
 def test_a_host_that_died_right_after_a_deployment_takes_nothing_back_when_it_returns(seed: int, index: int) -> None:
@@ -41,6 +42,7 @@ def test_a_host_that_died_right_after_a_deployment_takes_nothing_back_when_it_re
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_hosts_that_return_together_do_not_take_back_slots_based_on_their_stale_documents(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(12))

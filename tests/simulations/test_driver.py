@@ -49,6 +49,7 @@ def test_an_idle_agent_without_deployments_only_probes_peers_and_observes_its_en
         assert effects[host.name] == {Send, SetTimer, CancelTimer, Observe, "observe"}
 
 
+@pytest.mark.long
 def test_an_idle_member_compares_its_document_and_reevaluates_it_once_a_minute(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -76,6 +77,7 @@ def test_an_idle_member_compares_its_document_and_reevaluates_it_once_a_minute(
     assert all(compared.count(host.name) >= 300.0 / (1.25 * COMPARE_S) - 1 for host in holding)
 
 
+@pytest.mark.long
 def test_no_stale_timer_fires_and_no_expired_timer_is_kept() -> None:
     cluster = settled(cluster_of(8, 1), app(4))
     cluster.kill(cluster.hosts[3])

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from gary.core.deployments.documents.document import Document
 from gary.spec import Payload
 from gary.storage.base import Table
@@ -53,6 +55,7 @@ def test_a_url_that_was_removed_earlier_is_erased_when_the_upgrade_is_finished()
     assert not any(map(has_url, cluster.hosts))
 
 
+@pytest.mark.long
 def test_only_the_values_that_a_rollback_can_bring_back_stay():
     cluster = cluster_of(3, 1)
     for number in range(6):

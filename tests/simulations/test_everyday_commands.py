@@ -41,6 +41,7 @@ def test_a_restart_replaces_replicas_one_by_one_and_redeploying_then_changes_not
     assert cluster.answer(cluster.hosts[0], "status", SHOP)["generation"] == 3
 
 
+@pytest.mark.long
 def test_a_restart_stops_at_the_first_replica_that_fails_to_start() -> None:
     cluster = settled(cluster_of(3, 1), app(3))
     before = cluster.started()
@@ -51,6 +52,7 @@ def test_a_restart_stops_at_the_first_replica_that_fails_to_start() -> None:
     assert len(before.keys() & cluster.started().keys()) == 2
 
 
+@pytest.mark.long
 def test_a_finished_job_is_restarted_only_when_it_is_named() -> None:
     cluster = settled(cluster_with(0), shop())
     cluster.run(5.0)
@@ -83,6 +85,7 @@ def test_a_deploy_warns_of_services_that_cannot_fail_over() -> None:
     ]
 
 
+@pytest.mark.long
 def test_a_deploy_warns_of_replicas_that_do_not_fit_and_counts_running_ones() -> None:
     ports = (Port(80, host=80),)
     cluster = settled(cluster_of(3, 1), app(3, ports=ports))
@@ -95,6 +98,7 @@ def test_a_deploy_warns_of_replicas_that_do_not_fit_and_counts_running_ones() ->
     assert "at most 300 of 10000" in warning
 
 
+@pytest.mark.long
 def test_a_brief_status_counts_the_unassigned_slots_that_a_full_one_lists() -> None:
     cluster = cluster_of(2, 1)
     cluster.deploy(cluster.hosts[0], app(100, replicas_per_node_max=1))
@@ -118,6 +122,7 @@ def test_a_repeated_join_does_not_use_the_invitation_and_a_duplicate_name_is_rep
     assert cluster.answer(clone, "join", token)["namesakes"] == [second.address]
 
 
+@pytest.mark.long
 def test_expelling_the_last_members_frees_the_name_as_the_hint_suggests() -> None:
     cluster = settled(cluster_of(4, 1), app(1, resilience=1))
     members = [host for host in cluster.hosts if host.agent and host.agent.deployments]
@@ -133,6 +138,7 @@ def test_expelling_the_last_members_frees_the_name_as_the_hint_suggests() -> Non
     settled(cluster, app(1), survivor)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_a_just_started_agent_reports_the_running_replicas(hosts: int) -> None:
     cluster = settled(cluster_of(hosts, 1), app(6))

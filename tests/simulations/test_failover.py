@@ -14,8 +14,6 @@ from simulations.content import fence_workers
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, Replicated, database
 
-pytestmark = pytest.mark.long
-
 
 def _group(host: Host) -> Group:
     assert host.agent is not None
@@ -32,6 +30,7 @@ def _settled(replicate: Replicate = OFTEN, count: int = 3) -> tuple[Replicated, 
     return world, home, [host for host in world.cluster.hosts if host is not home]
 
 
+@pytest.mark.long
 def test_a_lease_that_is_activated_late_ends_before_another_node_takes_over(monkeypatch: pytest.MonkeyPatch) -> None:
     world, home, _ = _settled()
     lease, fence = _group(home).lease, home.fences[_group(home).local.id]
@@ -50,6 +49,7 @@ def test_a_lease_that_is_activated_late_ends_before_another_node_takes_over(monk
     assert home not in world.serving()
 
 
+@pytest.mark.long
 def test_a_home_whose_fence_is_slower_than_the_renewal_interval_keeps_its_lease(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -58,6 +58,7 @@ def test_a_home_whose_fence_is_slower_than_the_renewal_interval_keeps_its_lease(
     assert not world.cluster.run_until(lambda: world.serving() != [home], 3 * LEASE_S)
 
 
+@pytest.mark.long
 def test_a_home_whose_voters_are_slower_than_the_renewal_interval_keeps_its_lease() -> None:
     world, home, voters = _settled()
     for voter in voters:
@@ -65,6 +66,7 @@ def test_a_home_whose_voters_are_slower_than_the_renewal_interval_keeps_its_leas
     assert not world.cluster.run_until(lambda: world.serving() != [home], 3 * LEASE_S)
 
 
+@pytest.mark.long
 def test_the_groups_of_one_home_renew_their_leases_at_the_same_time() -> None:
     world = Replicated()
     for name in ("shop", "blog", "wiki", "chat"):  # More groups than hosts
@@ -77,6 +79,7 @@ def test_the_groups_of_one_home_renew_their_leases_at_the_same_time() -> None:
     assert all(max(each) - min(each) < 0.01 for each in ends if each)
 
 
+@pytest.mark.long
 def test_a_holder_that_was_cut_off_does_not_start_from_its_outdated_copy() -> None:
     world, home, others = _settled(replace(OFTEN, copies=1), 4)
     (holder,) = (host for host in others if host in world.holders())
@@ -89,6 +92,7 @@ def test_a_holder_that_was_cut_off_does_not_start_from_its_outdated_copy() -> No
     assert _group(holder).candidacy.waiting == "no reachable copy is recent enough"
 
 
+@pytest.mark.long
 def test_a_home_whose_engine_is_down_stops_renewing_and_does_not_stand_against_a_candidate() -> None:
     world, home, (candidate, voter) = _settled()
     record = _group(home).local.record
@@ -113,6 +117,7 @@ def test_hosts_that_boot_together_wait_for_a_slower_home() -> None:
     assert world.until_served(30.0) is home
 
 
+@pytest.mark.long
 def test_a_lone_survivor_that_is_forced_keeps_serving() -> None:
     world, home, (survivor, other) = _settled()
     world.cluster.kill(home)
@@ -124,6 +129,7 @@ def test_a_lone_survivor_that_is_forced_keeps_serving() -> None:
     assert not world.cluster.run_until(lambda: world.serving() != [survivor], 40.0)
 
 
+@pytest.mark.long
 def test_the_final_snapshot_of_a_slow_shutdown_stays_recent_enough() -> None:
     world, home, others = _settled()
     for host in others:

@@ -21,8 +21,6 @@ from simulations.host import Host
 from tests.simulations.floating import ADDRESS, Site, service, shop
 from tests.simulations.support import SEEDS, growth, is_whole, replace_with_release, soak
 
-pytestmark = pytest.mark.long
-
 CHECK = Healthcheck(test=("CMD", "true"))
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 STATEFUL = service(replicas=1, mounts=(VOLUME,), partition=Partition.HOLD)
@@ -49,6 +47,7 @@ def test_a_second_replica_serves_within_5_s_of_a_power_loss_and_keeps_the_addres
     assert site.settle() is second
 
 
+@pytest.mark.long
 @each_seed
 def test_a_sole_replica_is_served_within_2_s_of_being_healthy_again(seed: int) -> None:
     site = Site(seed=seed)
@@ -61,6 +60,7 @@ def test_a_sole_replica_is_served_within_2_s_of_being_healthy_again(seed: int) -
     site.until_served(2.1)
 
 
+@pytest.mark.long
 @each_seed
 def test_the_last_surviving_host_takes_the_address_and_keeps_it_when_the_others_return(seed: int) -> None:
     site = Site(seed=seed)
@@ -80,6 +80,7 @@ def test_the_last_surviving_host_takes_the_address_and_keeps_it_when_the_others_
         assert site.settle() is last
 
 
+@pytest.mark.long
 @each_seed
 def test_a_holder_that_was_cut_off_does_not_take_the_address_back(seed: int) -> None:
     site = Site(seed=seed)
@@ -92,6 +93,7 @@ def test_a_holder_that_was_cut_off_does_not_take_the_address_back(seed: int) -> 
     assert site.servers_during(20.0) == [second]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 3, *map(soak, (2, 4, 5, 6))])
 @pytest.mark.parametrize("count", [3, soak(2)])
 def test_another_host_that_was_cut_off_does_not_take_the_address_when_it_returns(seed: int, count: int) -> None:
@@ -104,6 +106,7 @@ def test_another_host_that_was_cut_off_does_not_take_the_address_when_it_returns
     assert site.settle() is holder or count == 2  # Neither of two hosts can tell which of them was cut off.
 
 
+@pytest.mark.long
 @each_seed
 def test_the_winner_announces_the_address_again_to_a_client_that_was_on_the_losing_side(seed: int) -> None:
     site = Site(seed=seed)
@@ -116,6 +119,7 @@ def test_the_winner_announces_the_address_again_to_a_client_that_was_on_the_losi
     assert site.violations() == []
 
 
+@pytest.mark.long
 @each_seed
 def test_a_paused_agent_loses_the_address_and_does_not_take_it_back(seed: int) -> None:
     site = Site(seed=seed)
@@ -128,6 +132,7 @@ def test_a_paused_agent_loses_the_address_and_does_not_take_it_back(seed: int) -
     assert site.settle() is second
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("is_orderly", [True, False])
 def test_an_agent_restart_moves_nothing(seed: int, is_orderly: bool) -> None:
@@ -139,6 +144,7 @@ def test_an_agent_restart_moves_nothing(seed: int, is_orderly: bool) -> None:
     assert site.cluster.counters["addresses_added"] == 1
 
 
+@pytest.mark.long
 @each_seed
 def test_the_address_leaves_a_host_whose_agent_stays_dead(seed: int) -> None:
     site = Site(seed=seed)
@@ -149,6 +155,7 @@ def test_the_address_leaves_a_host_whose_agent_stays_dead(seed: int) -> None:
     assert site.holders() == servers[-1:] != [first]
 
 
+@pytest.mark.long
 def test_a_holder_whose_disk_is_restored_from_an_older_copy_keeps_the_address() -> None:
     site = Site()
     first = site.deploy(service(replicas=3))
@@ -167,6 +174,7 @@ def test_a_holder_whose_disk_is_restored_from_an_older_copy_keeps_the_address() 
 # Broken hosts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [EngineDown(), EngineHang(), RuncFails(), DiskErrors(), DiskFull()], ids=repr)
 @pytest.mark.parametrize("replicas", [2, soak(1)])
 def test_a_broken_host_gives_the_address_up(fault: Fault, replicas: int) -> None:
@@ -181,6 +189,7 @@ def test_a_broken_host_gives_the_address_up(fault: Fault, replicas: int) -> None
     assert site.settle() is second
 
 
+@pytest.mark.long
 @each_seed
 def test_a_host_whose_tunnel_is_blocked_loses_the_address_before_it_reports_the_fault(seed: int) -> None:
     site = Site(seed=seed, has_private_networks=True)
@@ -190,6 +199,7 @@ def test_a_host_whose_tunnel_is_blocked_loses_the_address_before_it_reports_the_
     assert not first.agent.here.conditions.faults
 
 
+@pytest.mark.long
 @each_seed
 def test_tunnels_that_are_all_blocked_do_not_move_the_address(seed: int) -> None:
     site = Site(seed=seed, has_private_networks=True)
@@ -200,6 +210,7 @@ def test_tunnels_that_are_all_blocked_do_not_move_the_address(seed: int) -> None
     assert site.servers_during(20.0) == [first]
 
 
+@pytest.mark.long
 def test_an_unhealthy_replica_loses_the_address() -> None:
     site = Site()
     first = site.deploy(service(healthcheck=CHECK))
@@ -207,6 +218,7 @@ def test_an_unhealthy_replica_loses_the_address() -> None:
     site.until_served(5.0, but=first)
 
 
+@pytest.mark.long
 def test_a_fault_on_all_hosts_moves_nothing() -> None:
     site = Site()
     holder = site.deploy()
@@ -218,6 +230,7 @@ def test_a_fault_on_all_hosts_moves_nothing() -> None:
 # Planned work
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("work", ["update", "drain", "shutdown", "leave", "move", "scale"])
 def test_planned_work_moves_the_address_before_the_replica_stops(seed: int, work: str) -> None:
@@ -242,6 +255,7 @@ def test_planned_work_moves_the_address_before_the_replica_stops(seed: int, work
     assert site.violations() == []
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("work", ["drain", "shutdown", "leave"])
 def test_a_sole_replica_is_served_throughout_a_handover(seed: int, work: str) -> None:
@@ -251,6 +265,7 @@ def test_a_sole_replica_is_served_throughout_a_handover(seed: int, work: str) ->
     assert site.servers_during(20.0) == [first, *site.hosts_of()]
 
 
+@pytest.mark.long
 def test_the_address_follows_data_that_is_moved() -> None:
     site = Site()
     target = site.others(site.deploy(STATEFUL))[0]
@@ -263,6 +278,7 @@ def test_the_address_follows_data_that_is_moved() -> None:
 # Which hosts can hold it
 
 
+@pytest.mark.long
 def test_with_ingress_ports_only_an_entry_host_holds_the_address_and_it_needs_no_replica() -> None:
     site = Site(4, has_private_networks=True)
     inner, *_ = site.cluster.hosts
@@ -272,6 +288,7 @@ def test_with_ingress_ports_only_an_entry_host_holds_the_address_and_it_needs_no
     assert inner not in (first, site.until_served(5.0))
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("work", ["drain", "shutdown", "leave"])
 def test_planned_work_on_an_entry_host_interrupts_nothing(seed: int, work: str) -> None:
@@ -282,6 +299,7 @@ def test_planned_work_on_an_entry_host_interrupts_nothing(seed: int, work: str) 
     assert first not in site.holders()
 
 
+@pytest.mark.long
 def test_a_global_service_has_an_address() -> None:
     site = Site()
     first = site.deploy(service(replicas=1, mode=Mode.GLOBAL))
@@ -291,6 +309,7 @@ def test_a_global_service_has_an_address() -> None:
     assert site.servers_during(20.0) == [second, *site.others(first, second)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("declines", ["addresses", "all", ""], ids=["addresses", "all", "another subnet"])
 @pytest.mark.parametrize("web", [service(replicas=1), INGRESS], ids=["host port", "ingress"])
 def test_a_host_that_declines_addresses_or_is_outside_the_subnet_gives_it_up(declines: str, web: Service) -> None:
@@ -305,6 +324,7 @@ def test_a_host_that_declines_addresses_or_is_outside_the_subnet_gives_it_up(dec
     assert site.settle() is not first
 
 
+@pytest.mark.long
 def test_nodes_of_0_14_neither_run_nor_hold_an_application_with_an_address() -> None:
     site = Site(4)
     old = site.cluster.hosts[-1]
@@ -319,6 +339,7 @@ def test_nodes_of_0_14_neither_run_nor_hold_an_application_with_an_address() -> 
 # Replicated data
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("is_lan_cut", [True, False])
 def test_the_address_of_a_failover_service_follows_its_lease(seed: int, is_lan_cut: bool) -> None:
@@ -335,6 +356,7 @@ def test_the_address_of_a_failover_service_follows_its_lease(seed: int, is_lan_c
     assert site.settle() is second
 
 
+@pytest.mark.long
 def test_an_agent_restart_leaves_the_address_of_a_failover_service_in_place() -> None:
     site = Site(has_private_networks=True)
     holder = site.deploy(DATABASE)
@@ -344,6 +366,7 @@ def test_an_agent_restart_leaves_the_address_of_a_failover_service_in_place() ->
     assert site.servers_during(20.0) == [holder]
 
 
+@pytest.mark.long
 def test_a_partition_of_the_agents_alone_moves_the_address_at_most_once() -> None:
     site = Site()
     site.cluster.lan.is_never_cut = True
@@ -359,6 +382,7 @@ def test_a_partition_of_the_agents_alone_moves_the_address_at_most_once() -> Non
 # Shared addresses
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("replicas", [1, 2])
 @pytest.mark.parametrize("event", ["power loss", "drain", "partition"])
@@ -378,6 +402,7 @@ def test_services_that_share_an_address_stay_together(seed: int, replicas: int, 
     assert site.hosts_of("web") == site.hosts_of("mail")
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("name", ["mail", "www"])
 @pytest.mark.parametrize(
@@ -399,6 +424,7 @@ def test_running_services_come_together_when_an_edit_makes_them_share_an_address
     assert site.hosts_of("web") == before or not web.mounts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partition", [Partition.HOLD, Partition.HEAL])
 def test_services_with_data_on_two_hosts_keep_running_and_the_address_reports_it(partition: Partition) -> None:
     site = Site()
@@ -418,6 +444,7 @@ def test_services_with_data_on_two_hosts_keep_running_and_the_address_reports_it
 # Edits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["stop", "remove"])
 def test_stopping_or_removing_the_application_releases_the_address(operation: str) -> None:
     site = Site()
@@ -430,6 +457,7 @@ def test_stopping_or_removing_the_application_releases_the_address(operation: st
     site.settle()
 
 
+@pytest.mark.long
 def test_an_address_that_is_no_longer_wanted_when_its_probe_ends_is_released() -> None:
     site = Site(1)
     site.deploy(service(replicas=1))
@@ -439,6 +467,7 @@ def test_an_address_that_is_no_longer_wanted_when_its_probe_ends_is_released() -
     assert (site.cluster.counters["addresses_added"], site.violations()) == (2, [])
 
 
+@pytest.mark.long
 def test_a_changed_address_is_released_and_a_rollback_restores_it() -> None:
     site, other = Site(), "192.168.1.51"
     site.deploy()
@@ -453,6 +482,7 @@ def test_a_changed_address_is_released_and_a_rollback_restores_it() -> None:
 # Conflicts
 
 
+@pytest.mark.long
 @each_seed
 @pytest.mark.parametrize("count", [1, 4])
 def test_of_two_applications_that_race_for_an_address_one_gets_it_and_the_other_waits(seed: int, count: int) -> None:
@@ -472,6 +502,7 @@ def test_of_two_applications_that_race_for_an_address_one_gets_it_and_the_other_
     assert is_whole(cluster, members[loser], loser)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [-0.2, 0.0, 0.2])
 def test_replicas_that_become_healthy_together_report_no_problem_with_their_address(delay_s: float) -> None:
     site = Site(2)
@@ -482,12 +513,14 @@ def test_replicas_that_become_healthy_together_report_no_problem_with_their_addr
     assert [event.message for event in events if event.kind == "problem"] == []
 
 
+@pytest.mark.long
 def test_a_deploy_is_refused_while_another_machine_has_the_address() -> None:
     site = Site()
     site.cluster.lan.foreign.add(ADDRESS)
     assert "another machine uses it" in str(site.cluster.deploy(site.cluster.hosts[0], shop()).error)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_held", [True, False], ids=["after it is held", "before it is held"])
 def test_another_machine_with_the_address_is_a_problem_that_causes_no_writes(is_held: bool) -> None:
     site = Site()
@@ -501,6 +534,7 @@ def test_another_machine_with_the_address_is_a_problem_that_causes_no_writes(is_
     site.settle(6.0)
 
 
+@pytest.mark.long
 def test_an_idle_address_causes_no_writes() -> None:
     site = Site()
     site.deploy()

@@ -51,6 +51,7 @@ def test_a_reader_with_a_pending_update_is_handed_over_when_its_writer_is_releas
     assert not safely.violations
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("writers", [(WRITER,), ()], ids=["written", "no longer written"])
 def test_a_replica_is_handed_over_when_an_edit_lets_it_read_data_on_another_host(writers: tuple[Service, ...]) -> None:
     cluster, safely = watched(WRITER, replace(READER, mounts=()))
@@ -61,6 +62,7 @@ def test_a_replica_is_handed_over_when_an_edit_lets_it_read_data_on_another_host
     assert not safely.violations
 
 
+@pytest.mark.long
 def test_the_old_version_keeps_running_while_the_host_with_the_data_cannot_take_the_replica() -> None:
     cluster, safely = watched(WRITER, replace(READER, mounts=()))
     home, former = host_of(cluster, "db/1"), host_of(cluster, "reader/1")

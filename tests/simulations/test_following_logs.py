@@ -70,6 +70,7 @@ def test_following_includes_every_container_that_an_update_or_scaling_starts() -
     assert len(log_writer.read) == len(dict(log_writer.read)), "a container was read twice"
 
 
+@pytest.mark.long
 def test_following_one_slot_excludes_the_others() -> None:
     cluster, _, command = following(3, 2, service="web", index="2")
     settled(cluster, app(3, image="next"))
@@ -90,6 +91,7 @@ def test_only_the_new_run_of_a_restarted_container_is_read() -> None:
     assert lines == [container, container], "the first run was read twice"
 
 
+@pytest.mark.long
 def test_following_resumes_without_repeats_when_a_member_reconnects() -> None:
     cluster, log_writer, command = following(3, 3)
     before = list(log_writer.read)
@@ -104,6 +106,7 @@ def test_following_resumes_without_repeats_when_a_member_reconnects() -> None:
     assert not has_finished(cluster, command)
 
 
+@pytest.mark.long
 def test_following_stops_when_the_deployment_is_removed() -> None:
     cluster, _, command = following(3, 2)
     cluster.answer(cluster.hosts[1], "remove", {"app": "shop"})
@@ -111,6 +114,7 @@ def test_following_stops_when_the_deployment_is_removed() -> None:
     assert cluster.hosts[0].replies[command][-1].error is None
 
 
+@pytest.mark.long
 def test_following_fails_with_a_reason_when_the_node_stops_being_a_member() -> None:
     cluster, log_writer = cluster_of(3, seed=1), LogWriter()
     cluster.watch(log_writer)

@@ -65,6 +65,7 @@ def test_a_call_for_volunteers_reveals_no_mount_path() -> None:
     assert not any(b"canary" in frame for host in others for _, peer, frame in tap.sent if peer.node == host.node)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", Order)
 def test_an_update_that_a_node_declines_moves_the_slot(order: Order) -> None:
     cluster = settled(cluster_with(STRICT, PLAIN), app(2))
@@ -73,6 +74,7 @@ def test_an_update_that_a_node_declines_moves_the_slot(order: Order) -> None:
     assert cluster.run_until(lambda: per_host(cluster) == {"n1": 2}, 30)
 
 
+@pytest.mark.long
 def test_an_update_that_all_nodes_decline_keeps_the_old_container_until_a_power_cut() -> None:
     cluster = settled(cluster_with(STRICT), app(1))
     before, (host,) = cluster.started(), cluster.hosts
@@ -90,6 +92,7 @@ def test_an_update_that_all_nodes_decline_keeps_the_old_container_until_a_power_
     settled(cluster, app(1))
 
 
+@pytest.mark.long
 def test_a_node_with_a_stricter_policy_hands_over_the_slots_that_it_declines() -> None:
     cluster = settled(cluster_with(PLAIN, PLAIN), app(2, privileged=True))
     cluster.hosts[1].policy = STRICT
@@ -97,6 +100,7 @@ def test_a_node_with_a_stricter_policy_hands_over_the_slots_that_it_declines() -
     assert cluster.run_until(lambda: per_host(cluster) == {"n0": 2}, 30)
 
 
+@pytest.mark.long
 def test_a_node_declines_when_an_older_gary_invites_it() -> None:
     cluster = Cluster(2, 1)
     cluster.hosts[0].release, cluster.hosts[1].policy = "0.1.0", STRICT
@@ -105,6 +109,7 @@ def test_a_node_declines_when_an_older_gary_invites_it() -> None:
     assert per_host(cluster) == {"n0": 2}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("release", "capability"), [("0.1.0", "BPF"), ("0.2.0", "BPF"), ("0.2.0", "SYS_ADMIN")])
 def test_a_node_that_declines_all_enforces_that_beside_an_older_gary(release: str, capability: str) -> None:
     cluster, image = Cluster(2, 1), app(1).services[0].image
@@ -132,6 +137,7 @@ def test_a_global_service_skips_nodes_that_decline_it_and_deploy_warns() -> None
     assert per_host(settled(cluster, spec)) == {"n1": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("needs", "reason"),
     [
@@ -155,6 +161,7 @@ def test_a_service_goes_only_where_the_engine_can_run_it(needs: dict[str, Any], 
     assert reason in status(cluster)
 
 
+@pytest.mark.long
 def test_replicas_are_spread_over_a_label_though_few_nodes_differ_in_it() -> None:
     cluster = Cluster(0, 1)
     sites = {cluster.add(labels={"site": site}).name: site for site in "a" * 18 + "bc"}

@@ -70,6 +70,7 @@ def remove(cluster):
 # Existing data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("replicate", [None, OFTEN])
 @pytest.mark.parametrize("index", range(4))
 def test_a_first_deploy_starts_on_the_host_that_has_the_volume(index, replicate):
@@ -81,6 +82,7 @@ def test_a_first_deploy_starts_on_the_host_that_has_the_volume(index, replicate)
     assert f"the volume shop_data already exists on {cluster.hosts[index].name}" in answer["notes"][0]
 
 
+@pytest.mark.long
 def test_a_service_that_is_added_later_finds_its_volume():
     cluster = cluster_of(4, 1)
     cluster.hosts[3].projects.volumes = [SHOP_DATA]
@@ -89,6 +91,7 @@ def test_a_service_that_is_added_later_finds_its_volume():
     assert cluster.running()["db/1"] == [cluster.hosts[3].name]
 
 
+@pytest.mark.long
 def test_services_that_only_read_a_volume_start_on_the_only_host_that_has_it():
     cluster = cluster_of(4, 1)
     cluster.hosts[3].projects.volumes = [SHOP_DATA]
@@ -96,6 +99,7 @@ def test_services_that_only_read_a_volume_start_on_the_only_host_that_has_it():
     assert cluster.running() == {"web/1": [cluster.hosts[3].name], "web/2": [cluster.hosts[3].name]}
 
 
+@pytest.mark.long
 def test_a_volume_outranks_a_checkout_on_another_host():
     cluster = cluster_of(4, 1)
     cluster.hosts[1].files.own[RELATIVE.source] = "tree:old"
@@ -105,6 +109,7 @@ def test_a_volume_outranks_a_checkout_on_another_host():
     assert f"./files has different contents on {cluster.hosts[1].name}" in " ".join(answer["warnings"])
 
 
+@pytest.mark.long
 def test_a_directory_with_files_outranks_empty_ones():
     cluster = cluster_of(4, 1)
     for host in cluster.hosts:
@@ -113,6 +118,7 @@ def test_a_directory_with_files_outranks_empty_ones():
     assert cluster.running() == {"db/1": [cluster.hosts[3].name]}
 
 
+@pytest.mark.long
 def test_data_on_several_hosts_is_refused_until_a_constraint_chooses_one():
     cluster = cluster_of(4, 1)
     first, second = cluster.hosts[1:3]
@@ -126,6 +132,7 @@ def test_data_on_several_hosts_is_refused_until_a_constraint_chooses_one():
     assert cluster.running() == {"db/1": [second.name]}
 
 
+@pytest.mark.long
 def test_each_host_with_the_volume_gets_one_replica():
     cluster = cluster_of(5, 1)
     cluster.hosts[3].projects.volumes = cluster.hosts[4].projects.volumes = [SHOP_DATA]
@@ -133,6 +140,7 @@ def test_each_host_with_the_volume_gets_one_replica():
     assert sorted(cluster.running().values()) == [[host.name] for host in cluster.hosts[3:]]
 
 
+@pytest.mark.long
 def test_a_removed_application_returns_to_its_own_data_and_names_the_other():
     cluster = cluster_of(4, 1)
     deploy(cluster, shop(replace(DB, constraints=on(cluster.hosts[1]))))
@@ -159,6 +167,7 @@ def test_data_that_only_a_take_over_would_keep_is_named():
     assert f"shop-db-1 on {cluster.hosts[2].name} has data at /files, /cache" in warnings
 
 
+@pytest.mark.long
 def test_the_hosts_that_could_not_be_asked_are_named():
     cluster = cluster_of(5, 1, upgraded_from="0.14.0")
     old, down, without_engine = cluster.hosts[2:]
@@ -172,6 +181,7 @@ def test_the_hosts_that_could_not_be_asked_are_named():
     assert f"on {without_engine.name} (the engine is down)" in warnings
 
 
+@pytest.mark.long
 def test_the_search_tells_other_hosts_no_name():
     cluster = cluster_of(5, 1)
     cluster.watch(safely := Safely(b"shop", b"postgres"))
@@ -199,6 +209,7 @@ def test_a_deploy_is_refused_while_another_instance_writes_the_data(container, a
     assert advice in said
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "container",
     [
@@ -214,6 +225,7 @@ def test_a_stopped_instance_a_backup_tool_and_a_reader_do_not_prevent_a_deploy(c
     assert cluster.running() == {"db/1": [cluster.hosts[2].name]}
 
 
+@pytest.mark.long
 def test_an_instance_on_a_host_that_a_constraint_excludes_has_other_data():
     cluster = cluster_of(3, 1)
     cluster.hosts[2].projects.containers = [COMPOSE_DB]
@@ -278,6 +290,7 @@ def test_a_take_over_prepares_the_containers_then_stops_compose_in_order_and_sta
     assert (files.source, files.payload) == ("/srv/shop/files", None)
 
 
+@pytest.mark.long
 def test_a_later_deploy_from_the_laptop_changes_nothing_and_the_flag_can_stay():
     project = Project()
     request(project.cluster, project.spec, take_over=True)
@@ -287,6 +300,7 @@ def test_a_later_deploy_from_the_laptop_changes_nothing_and_the_flag_can_stay():
     assert (again["generation"], again["take_over"]) == (1, None)
 
 
+@pytest.mark.long
 def test_a_service_without_data_fails_over_after_a_take_over():
     project = Project()
     request(project.cluster, project.spec, take_over=True)
@@ -295,6 +309,7 @@ def test_a_service_without_data_fails_over_after_a_take_over():
     assert project.cluster.run_until(lambda: "web/1" in project.cluster.running(), 60.0)
 
 
+@pytest.mark.long
 def test_a_dry_run_changes_nothing():
     project = Project()
     assert request(project.cluster, project.spec, take_over=True, dry_run=True)["take_over"]["directory"] == "/srv/shop"
@@ -302,6 +317,7 @@ def test_a_dry_run_changes_nothing():
     assert (project.under_compose, project.compose.adopted) == (["db", "web"], {})
 
 
+@pytest.mark.long
 def test_compose_keeps_running_while_a_container_cannot_be_created():
     project = Project()
     project.host.engine.behave("web", Behaviour(refusal="no such device"))
@@ -314,6 +330,7 @@ def test_compose_keeps_running_while_a_container_cannot_be_created():
     project.finish()
 
 
+@pytest.mark.long
 def test_nothing_starts_while_a_container_of_compose_cannot_be_stopped():
     project = Project()
     project.compose.stop_error = "the container is stuck"
@@ -325,6 +342,7 @@ def test_nothing_starts_while_a_container_of_compose_cannot_be_stopped():
     project.finish()
 
 
+@pytest.mark.long
 def test_a_take_over_names_a_container_that_something_starts_again():
     project = Project()
     running = list(project.compose.containers)
@@ -347,6 +365,7 @@ def test_a_key_with_the_role_deploy_cannot_take_over():
         list(operator.command(ops.DEPLOY, {"spec": to_json(shop()), "take_over": True}))
 
 
+@pytest.mark.long
 def test_a_removal_cancels_a_take_over():
     project = Project()
     request(project.cluster, project.spec, take_over=True)
@@ -355,6 +374,7 @@ def test_a_removal_cancels_a_take_over():
     assert (project.under_compose, project.cluster.running()) == (["db"], {})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_host", [False, True])
 @pytest.mark.parametrize("after_s", [0.0, 0.1, 0.3, 0.8, 1.5, 2.2, 2.5])
 def test_a_take_over_continues_after_a_crash_at_any_step(after_s, with_host):
@@ -369,6 +389,7 @@ def test_a_take_over_continues_after_a_crash_at_any_step(after_s, with_host):
     project.finish()
 
 
+@pytest.mark.long
 def test_a_take_over_outranks_the_data_of_an_earlier_deploy():
     project = Project()
     deploy(project.cluster, shop(replace(DB, constraints=on(project.cluster.hosts[1]))))
@@ -415,6 +436,7 @@ def test_a_take_over_needs_all_nodes_to_be_upgraded():
     assert f"Gary is too old on {cluster.hosts[1].name}" in refusal(cluster, shop(), take_over=True)
 
 
+@pytest.mark.long
 def test_a_second_take_over_is_refused_while_both_exist():
     project = Project()
     request(project.cluster, project.spec, take_over=True)

@@ -25,6 +25,7 @@ def test_idle_traffic_does_not_grow_with_the_cluster_and_times_grow_as_its_logar
     assert rows[1].idle_bytes == pytest.approx(rows[0].idle_bytes, rel=0.05)
 
 
+@pytest.mark.long
 def test_a_small_cluster_converges_under_constant_churn_with_little_traffic() -> None:
     result = churn.churn(40, duration_s=20, replaced_per_minute=0.3)
     assert (result.replaced, result.false_deaths, result.diverged) == (8, 0, 0)

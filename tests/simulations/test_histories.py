@@ -167,6 +167,7 @@ def test_caches_and_host_local_mounts_may_start_anywhere() -> None:
         assert not fake_hosts.start("ends/1", host, Mount(MountType.VOLUME, "", "/scratch"))
 
 
+@pytest.mark.long
 def test_both_sides_of_a_partition_may_start_a_new_slot_and_one_of_them_continues() -> None:
     cluster = cluster_of(4, 1)
     checker = DataLoss(cluster, CommandLog(cluster))
@@ -186,6 +187,7 @@ def test_both_sides_of_a_partition_may_start_a_new_slot_and_one_of_them_continue
     assert checker.findings == []
 
 
+@pytest.mark.long
 def test_data_survives_faults_of_hosts_engines_and_versions() -> None:
     """The faults run one after another, because all at once would destroy every copy of the deployment's document."""
     kinds: tuple[Fault, ...] = (

@@ -104,6 +104,7 @@ def test_a_product_that_wants_one_replica_too_few_fails_the_run(monkeypatch):
     assert [said.startswith("web/4 has 0 running containers") for said in others] == [True]
 
 
+@pytest.mark.long
 def test_a_global_service_is_expected_on_the_hosts_that_meet_its_constraints():
     cluster = cluster_of(3, 1)
     spec = app(1, mode=Mode.GLOBAL, constraints=(Constraint("node.hostname", False, "n1"),))

@@ -64,6 +64,7 @@ def test_a_directory_is_uploaded_once_even_if_it_changes_in_any_checkout() -> No
     assert on_disks(cluster) == [{DATA: "tree:1"}]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content_hashes", "winner"),
     [
@@ -83,6 +84,7 @@ def test_the_host_with_the_most_valuable_contents_becomes_the_home_node(
     assert f"./data already exists on {home(cluster).name}" in answer["notes"][0]
 
 
+@pytest.mark.long
 def test_a_directory_is_initialized_before_another_service_creates_a_path_in_it() -> None:
     cluster = cluster_with_data()
     spec = shop(beside("tree:all"), depends_on=(Dependency("db"),))
@@ -91,12 +93,14 @@ def test_a_directory_is_initialized_before_another_service_creates_a_path_in_it(
     assert list(home(cluster).files.own.values()) == ["tree:all", "tree:part"]
 
 
+@pytest.mark.long
 def test_the_users_own_copy_does_not_attract_all_replicas_to_its_host() -> None:
     cluster = cluster_with_data("file:1")
     deploy(cluster, shop(beside("file:1"), replicas=4))
     assert on_disks(cluster) == [{DATA: "file:1"}] * 4
 
 
+@pytest.mark.long
 def test_warnings_name_excluded_hosts_with_data_and_unreachable_hosts() -> None:
     cluster = cluster_with_data("", "tree:rows")
     _, excluded, down, _ = cluster.hosts
@@ -110,6 +114,7 @@ def test_warnings_name_excluded_hosts_with_data_and_unreachable_hosts() -> None:
     assert f"cannot check for existing data at ./data on {down.name} (unreachable)" in warnings
 
 
+@pytest.mark.long
 def test_a_path_that_cannot_be_uploaded_must_exist_on_the_host_of_each_replica() -> None:
     cluster = cluster_with_data(UNKNOWN)
     assert "cannot upload ./data: it is too large" in str(
@@ -119,6 +124,7 @@ def test_a_path_that_cannot_be_uploaded_must_exist_on_the_host_of_each_replica()
     assert home(cluster) is cluster.hosts[0]
 
 
+@pytest.mark.long
 def test_lost_data_is_initialized_again_only_after_a_release() -> None:
     cluster = cluster_with_data()
     deploy(cluster, shop(beside("tree:1")))
@@ -135,6 +141,7 @@ def test_lost_data_is_initialized_again_only_after_a_release() -> None:
     assert home(cluster).files.own == {DATA: "tree:1"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("project", ["/etc/shop", "/srv/other"])
 def test_a_deploy_after_a_removal_reuses_the_data(project: str) -> None:
     cluster = cluster_with_data("", "tree:rows")
@@ -149,6 +156,7 @@ def test_a_deploy_after_a_removal_reuses_the_data(project: str) -> None:
     assert home(cluster).files.own == {DATA: "tree:rows"}
 
 
+@pytest.mark.long
 def test_a_path_that_an_update_adds_is_initialized_on_the_home_node() -> None:
     cluster = cluster_with_data()
     deploy(cluster, shop(beside("tree:1")))
@@ -156,6 +164,7 @@ def test_a_path_that_an_update_adds_is_initialized_on_the_home_node() -> None:
     assert on_disks(cluster) == [{DATA: "tree:1", "/etc/shop/logs": EMPTY}]
 
 
+@pytest.mark.long
 def test_a_service_that_reads_part_of_a_writable_mount_runs_on_the_writers_host() -> None:
     cluster, spec = cluster_with_data(), shop(beside("tree:1"))
     reader = Service("backup", image="img", mounts=(replace(beside("", "data/dumps"), read_only=True),))
@@ -163,6 +172,7 @@ def test_a_service_that_reads_part_of_a_writable_mount_runs_on_the_writers_host(
     assert home(cluster, "backup/1") is home(cluster)
 
 
+@pytest.mark.long
 def test_a_file_follows_the_users_copy_until_the_service_changes_it() -> None:
     cluster = cluster_with_data()
     deploy(cluster, shop(beside("file:1")))
@@ -179,6 +189,7 @@ def test_a_file_follows_the_users_copy_until_the_service_changes_it() -> None:
     assert on_disks(cluster) == [{DATA: "file:written"}]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("read_only", [False, True])
 def test_a_mount_deployed_as_a_host_path_stays_a_host_path_until_its_service_changes(read_only: bool) -> None:
     cluster = cluster_with_data(*["tree:rows"] * 4)
@@ -192,6 +203,7 @@ def test_a_mount_deployed_as_a_host_path_stays_a_host_path_until_its_service_cha
     assert on_disks(cluster) == [{DATA: "tree:rows"}] * 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("versions", [("file:rows",), ("file:empty", "file:rows")])
 def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home_node(versions: tuple[str, ...]) -> None:
     cluster = cluster_with_data()
@@ -207,6 +219,7 @@ def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home_
     assert on_disks(cluster) == [{DATA: "file:next"}]
 
 
+@pytest.mark.long
 def test_a_file_that_is_edited_on_one_home_node_reaches_the_others() -> None:
     cluster = cluster_with_data()
     for version in ("file:1", "file:2", "file:3"):
@@ -215,12 +228,14 @@ def test_a_file_that_is_edited_on_one_home_node_reaches_the_others() -> None:
     assert on_disks(cluster) == [{DATA: "file:3"}] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mine", "is_warned"), [("tree:new", True), ("tree:old", False), ("", False)])
 def test_a_deploy_warns_if_the_local_contents_differ_from_those_on_the_chosen_host(mine: str, is_warned: bool) -> None:
     answer = deploy(cluster_with_data(mine, "tree:old"), shop(beside(mine)))
     assert ("./data on n1 differs from your copy" in str(answer["warnings"])) is is_warned
 
 
+@pytest.mark.long
 def test_a_host_path_must_be_uploaded_once_one_of_its_two_services_changes() -> None:
     def both(mount: Mount, user: str) -> Spec:
         (web,) = shop(mount).services
@@ -236,6 +251,7 @@ def test_a_host_path_must_be_uploaded_once_one_of_its_two_services_changes() -> 
     assert on_disks(cluster) == [{"/srv/shop/data": "tree:rows"}]
 
 
+@pytest.mark.long
 def test_a_deploy_warns_once_when_an_upload_replaces_a_read_only_host_path() -> None:
     cluster = cluster_with_data(*["tree:certificates"] * 4)
     deploy(cluster, app(1, mounts=(replace(HOST_MOUNT, read_only=True),)))

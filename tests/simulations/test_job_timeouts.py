@@ -92,6 +92,7 @@ def test_a_jump_of_the_clock_stops_no_job() -> None:
     assert job.runs_after(25.0)
 
 
+@pytest.mark.long
 def test_there_is_no_limit_by_default_and_a_new_one_ends_the_run_in_progress() -> None:
     job = Job("x-gary: {schedule: '* * * * *'}")
     assert job.runs_after(600.0)

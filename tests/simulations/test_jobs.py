@@ -51,6 +51,7 @@ def deploy(cluster: Cluster, spec: Spec) -> None:
     cluster.run(5.0)
 
 
+@pytest.mark.long
 def test_a_finished_job_does_not_run_again_after_several_host_losses_and_compactions() -> None:
     cluster = settled(cluster_with(exit_code=0, changes_per_epoch=20), shop())
     cluster.run(5.0)
@@ -84,6 +85,7 @@ def test_a_finished_job_does_not_run_again_when_its_host_leaves() -> None:
     assert not [container for host, container in runs(cluster) if host.agent is not None]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "changes",
     [(shop("another"),), (shop(jobs=0), shop()), (shop("another"), shop())],
@@ -102,6 +104,7 @@ def test_a_job_that_finished_on_a_lost_host_runs_again_when_it_is_changed_or_sca
     assert container.started_at_s > deployed_at
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True], ids=["", "after a restart"])
 def test_a_job_that_exhausted_its_retries_runs_again_with_the_next_deploy_of_the_same_file(restarts: bool) -> None:
     job = shop(restart=TWICE_MORE)
@@ -123,6 +126,7 @@ def test_a_job_that_exhausted_its_retries_runs_again_with_the_next_deploy_of_the
     assert runs(cluster) == [(host, after)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_pruned", [False, True], ids=["", "without its container"])
 @pytest.mark.parametrize("exit_code", [0, 1], ids=["finished", "given up"])
 def test_a_finished_or_failed_job_does_not_run_again_when_the_agent_restarts(exit_code: int, is_pruned: bool) -> None:

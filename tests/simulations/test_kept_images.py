@@ -52,6 +52,7 @@ def test_a_moved_tag_of_a_service_with_data_is_reported_and_followed(dry_run: bo
     assert (old if dry_run else new).variants[0].id in images_running(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("db", "is_reported"),
     [
@@ -68,6 +69,7 @@ def test_only_a_service_that_writes_data_is_reported(db: dict[str, Any], is_repo
     assert ("moved_tags" in deploy(cluster, cluster.hosts[0], shop(**db), dry_run=True)) is is_reported
 
 
+@pytest.mark.long
 def test_an_edit_of_the_service_does_not_hide_its_moved_tag_but_a_new_name_or_a_build_is_no_moved_tag() -> None:
     cluster, _, new = with_moved_tag(shop())
     cluster.registry.push("img:2", new)
@@ -76,6 +78,7 @@ def test_an_edit_of_the_service_does_not_hide_its_moved_tag_but_a_new_name_or_a_
     assert "moved_tags" not in deploy(cluster, cluster.hosts[0], shop(), dry_run=True, **BUILT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("origin", [Origin.PUBLIC, Origin.PRIVATE])
 def test_an_unconfirmed_image_changes_nothing_and_can_be_kept_while_the_rest_is_deployed(origin: Origin) -> None:
     cluster, old, _ = with_moved_tag(shop(), origin, count=4)
@@ -91,6 +94,7 @@ def test_an_unconfirmed_image_changes_nothing_and_can_be_kept_while_the_rest_is_
     assert "moved_tags" in deploy(cluster, outsider(cluster), shop("1"), logins=login, dry_run=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_pulled_by_user", [False, True])
 def test_pull_policy_missing_is_offered_only_if_it_keeps_the_image(is_pulled_by_user: bool) -> None:
     cluster, old, new = with_moved_tag(shop())
@@ -101,6 +105,7 @@ def test_pull_policy_missing_is_offered_only_if_it_keeps_the_image(is_pulled_by_
     assert moved["pull_policy_keeps"] is (old.variants[0].id in images_running(cluster)) is (not is_pulled_by_user)
 
 
+@pytest.mark.long
 def test_a_service_without_a_pin_is_reported_and_can_be_kept() -> None:
     cluster, spec = cluster_of(2, 1), app(1, resilience=2, mounts=(DATA,))
     pushed(cluster, Origin.PUBLIC)
@@ -120,6 +125,7 @@ def test_a_new_service_has_no_image_to_keep_and_a_new_name_is_refused() -> None:
         deploy(cluster, cluster.hosts[0], app(1, image="img:2"), kept={"web": None})
 
 
+@pytest.mark.long
 def test_an_older_node_does_not_replace_an_image_that_it_was_told_to_keep() -> None:
     cluster = cluster_of(2, 1, upgraded_from="0.14.0")
     pushed(cluster, Origin.PUBLIC)
@@ -133,6 +139,7 @@ def test_an_older_node_does_not_replace_an_image_that_it_was_told_to_keep() -> N
     assert cluster.started() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("origin", [Origin.LOCAL, Origin.PUBLIC])
 def test_an_image_that_only_another_nodes_engine_has_runs_everywhere_although_its_tag_has_moved(origin: Origin) -> None:
     cluster = cluster_of(3, 1)
@@ -149,6 +156,7 @@ def test_an_image_that_only_another_nodes_engine_has_runs_everywhere_although_it
     assert deploy(cluster, first, spec, dry_run=True)["moved_tags"][0]["to"] == new.identity
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("origin", [Origin.LOCAL, Origin.PUBLIC])
 def test_the_next_deploy_restarts_nothing_if_the_tag_still_means_the_kept_image(origin: Origin) -> None:
     cluster = cluster_of(3, 1)

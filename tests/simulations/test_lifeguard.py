@@ -181,6 +181,7 @@ def test_a_percentile_is_one_of_the_samples() -> None:
     assert percentile([float(sample) for sample in range(1, 101)], 99) == 99.0
 
 
+@pytest.mark.long
 def test_a_plot_is_reproducible_and_contains_no_date() -> None:
     series = {"SWIM": [(1.0, 0.0), (8.0, 40.0)], "Lifeguard": [(1.0, 0.0), (8.0, 1.0)]}
     plotted = [lines(series, title="t", x="x", y="y", logarithmic=True) for _ in range(2)]
@@ -189,6 +190,7 @@ def test_a_plot_is_reproducible_and_contains_no_date() -> None:
     assert "<dc:date>" not in plotted[0]
 
 
+@pytest.mark.long
 def test_the_plots_in_the_docs_match_the_stored_results() -> None:
     results = from_json((INTERNALS / "lifeguard.json").read_text(encoding="utf-8"))
     for name, svg in plots(results).items():

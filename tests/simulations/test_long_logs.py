@@ -50,6 +50,7 @@ def test_a_long_log_arrives_complete_and_in_few_frames_through_any_node() -> Non
     assert frames.count < len(LINES) / 10
 
 
+@pytest.mark.long
 def test_a_very_long_line_is_not_truncated() -> None:
     line = "".join(LINES) * 4
     cluster = cluster_with_logs(line)
@@ -57,6 +58,7 @@ def test_a_very_long_line_is_not_truncated() -> None:
     assert sum(len(item["line"]) for item in items) == len(line)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("follow", [False, True])
 def test_logs_warn_once_about_a_node_that_does_not_respond(follow: bool) -> None:
     cluster = cluster_with_logs("hello\n")
@@ -70,6 +72,7 @@ def test_logs_warn_once_about_a_node_that_does_not_respond(follow: bool) -> None
     ]
 
 
+@pytest.mark.long
 def test_logs_are_complete_right_after_an_agents_restart_and_name_an_engine_that_is_down() -> None:
     cluster = cluster_with_logs("hello\n")
     here, other = (host for host in cluster.hosts if host.engine.present(cluster.clock.now))

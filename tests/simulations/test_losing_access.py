@@ -97,12 +97,14 @@ def test_a_quiet_stream_ends_when_its_key_is_revoked_on_another_member(operation
     assert not scene.open_requests()
 
 
+@pytest.mark.long
 def test_nothing_is_sent_once_the_serving_node_knows_of_the_revocation() -> None:
     scene = Scene()
     scene.follow(scene.relay, "events", lambda: scene.grant("shop", scene.server, revoke=True))
     assert [item["message"].split()[0] for item in scene.items if item["kind"] == "grant"] == ["granted"]
 
 
+@pytest.mark.long
 def test_a_stream_ends_in_time_although_the_revocation_is_lost_on_its_way() -> None:
     scene = Scene()
 
@@ -116,6 +118,7 @@ def test_a_stream_ends_in_time_although_the_revocation_is_lost_on_its_way() -> N
     assert scene.follow(scene.relay, "logs", revoke).code is ErrorCode.REFUSED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "spec", [external("token"), shared_network("proxy", is_internal=False)], ids=["secret", "network"]
 )
@@ -128,6 +131,7 @@ def test_a_stream_ends_when_the_grant_for_a_secret_or_network_is_revoked(spec: S
     assert "no longer authorized" in error.message
 
 
+@pytest.mark.long
 def test_a_stream_ends_when_its_application_is_removed_so_it_cannot_follow_the_next_one_of_that_name() -> None:
     scene = Scene()
     error = scene.follow(
@@ -136,6 +140,7 @@ def test_a_stream_ends_when_its_application_is_removed_so_it_cannot_follow_the_n
     assert (error.code, error.message) == (ErrorCode.REFUSED, "deployment 'shop' was removed")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["logs", "events"])
 @pytest.mark.parametrize("expelled", ["relay", "server"])
 def test_a_relayed_stream_ends_when_one_of_its_nodes_is_expelled(operation: str, expelled: str) -> None:
@@ -143,6 +148,7 @@ def test_a_relayed_stream_ends_when_one_of_its_nodes_is_expelled(operation: str,
     assert "was expelled" in scene.follow(scene.relay, operation, lambda: scene.expel(getattr(scene, expelled))).message
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("operation", "name"), [("logs", "shop"), ("events", "shop"), ("events", "")])
 def test_the_streams_of_an_expelled_member_end_on_it_and_on_the_other_members(operation: str, name: str) -> None:
     scene = Scene()
@@ -154,6 +160,7 @@ def test_the_streams_of_an_expelled_member_end_on_it_and_on_the_other_members(op
     assert any(event["kind"] == "expelled" for event in scene.cluster.operator(member).command(ops.EVENTS, {}))
 
 
+@pytest.mark.long
 def test_a_member_gets_no_more_logs_once_it_has_left_the_deployment() -> None:
     scene = Scene()
     cluster, (leaver, server, _) = scene.cluster, scene.members
@@ -174,6 +181,7 @@ def test_a_member_gets_no_more_logs_once_it_has_left_the_deployment() -> None:
     assert errors[0].message == "this node is no longer a member of the deployment"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 @pytest.mark.parametrize("cause", ["revoked", "relay", "server"])
 def test_a_stream_through_a_relay_of_an_older_release_ends_too(release: str, cause: str) -> None:
@@ -188,6 +196,7 @@ def test_a_stream_through_a_relay_of_an_older_release_ends_too(release: str, cau
     scene.follow(scene.relay, "events", disturb)
 
 
+@pytest.mark.long
 def test_a_download_in_progress_ends_when_the_downloading_node_is_expelled() -> None:
     cluster = Cluster(2, seed=1)
     cluster.form()

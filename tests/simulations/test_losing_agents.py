@@ -28,6 +28,7 @@ def healed_after_s(cluster: Cluster, others: list[Host], timeout_s: float) -> fl
     return cluster.clock.now - begin
 
 
+@pytest.mark.long
 @seeds
 def test_an_agent_that_returns_within_the_grace_period_causes_no_duplicate_or_restart(seed: int) -> None:
     cluster, host, _ = five_with_ten(seed)
@@ -58,6 +59,7 @@ def member_names(cluster: Cluster) -> set[str]:
     return {host.name for host in cluster.live() if host.agent is not None and host.agent.deployments}
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("wait_s", [10.0, WAIT_S])
 def test_the_replicas_of_an_agent_that_stays_down_are_replaced_once_after_the_grace_period(
@@ -73,6 +75,7 @@ def test_the_replicas_of_an_agent_that_stays_down_are_replaced_once_after_the_gr
         assert runs(cluster, 10, others), "each replica was replaced by only one node"
 
 
+@pytest.mark.long
 @seeds
 def test_the_grace_period_ends_when_the_host_fails_too(seed: int) -> None:
     cluster, host, others = five_with_ten(seed)
@@ -83,6 +86,7 @@ def test_the_grace_period_ends_when_the_host_fails_too(seed: int) -> None:
     assert healed_after_s(cluster, others, 10.0) < WAIT_S - 10.0
 
 
+@pytest.mark.long
 @seeds
 def test_the_grace_period_does_not_delay_failover_when_the_whole_host_fails(seed: int) -> None:
     times = []
@@ -93,6 +97,7 @@ def test_the_grace_period_does_not_delay_failover_when_the_whole_host_fails(seed
     assert times[0] == pytest.approx(times[1], abs=0.5)
 
 
+@pytest.mark.long
 @seeds
 def test_a_partitioned_host_gets_no_grace_period(seed: int) -> None:
     cluster, host, others = five_with_ten(seed)
@@ -100,6 +105,7 @@ def test_a_partitioned_host_gets_no_grace_period(seed: int) -> None:
     healed_after_s(cluster, others, HOST_FAILOVER_S)
 
 
+@pytest.mark.long
 @seeds
 def test_a_frozen_agent_gets_no_grace_period(seed: int) -> None:
     cluster, host, others = five_with_ten(seed)
@@ -107,6 +113,7 @@ def test_a_frozen_agent_gets_no_grace_period(seed: int) -> None:
     healed_after_s(cluster, others, HOST_FAILOVER_S)
 
 
+@pytest.mark.long
 @seeds
 def test_nodes_that_share_an_ip_address_get_no_grace_period(seed: int) -> None:
     cluster = Cluster(4, seed)
@@ -119,6 +126,7 @@ def test_nodes_that_share_an_ip_address_get_no_grace_period(seed: int) -> None:
     healed_after_s(cluster, [*cluster.hosts[:2], cluster.hosts[3]], HOST_FAILOVER_S)
 
 
+@pytest.mark.long
 @seeds
 def test_hosts_are_probed_only_during_a_grace_period(seed: int) -> None:
     probes: list[str] = []

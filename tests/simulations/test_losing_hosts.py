@@ -16,6 +16,7 @@ def five_with_twenty(seed: int) -> Cluster:
     return settled(cluster_of(5, seed), app(20))
 
 
+@pytest.mark.long
 @seeds
 def test_twenty_replicas_spread_over_five_hosts_and_every_node_reports_convergence(seed: int) -> None:
     cluster = cluster_of(6, seed)
@@ -29,6 +30,7 @@ def test_twenty_replicas_spread_over_five_hosts_and_every_node_reports_convergen
         assert is_whole(cluster, host)
 
 
+@pytest.mark.long
 @seeds
 def test_five_hosts_run_four_of_twenty_replicas_each(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -45,6 +47,7 @@ def test_the_replicas_of_a_failed_host_run_elsewhere_within_six_seconds(seed: in
     assert sum(before.get(id) == at for id, at in after.items()) == 16
 
 
+@pytest.mark.long
 @seeds
 def test_failover_is_as_fast_after_the_other_agents_were_restarted(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -58,6 +61,7 @@ def test_failover_is_as_fast_after_the_other_agents_were_restarted(seed: int) ->
     assert cluster.run_until(lambda: has_all(cluster, 20, others), 6.0)
 
 
+@pytest.mark.long
 @seeds
 def test_three_of_five_hosts_fail_at_once_including_the_one_that_received_the_deploy(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -68,6 +72,7 @@ def test_three_of_five_hosts_fail_at_once_including_the_one_that_received_the_de
     assert sorted(per_host(cluster).values()) == [10, 10]
 
 
+@pytest.mark.long
 @seeds
 def test_all_hosts_but_one_fail_at_once(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -76,6 +81,7 @@ def test_all_hosts_but_one_fail_at_once(seed: int) -> None:
     assert cluster.run_until(lambda: runs(cluster, 20), 15.0)
 
 
+@pytest.mark.long
 @seeds
 def test_four_of_five_hosts_fail_in_turn_and_return_with_their_disks(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -90,6 +96,7 @@ def test_four_of_five_hosts_fail_in_turn_and_return_with_their_disks(seed: int) 
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_non_members_volunteer_until_two_hosts_are_left(seed: int) -> None:
     cluster = settled(cluster_of(8, seed), app(5, replicas_per_node_max=2))
@@ -121,6 +128,7 @@ def documents(cluster: Cluster) -> list[str]:
     return [host.name for host in cluster.live() if host.agent is not None and host.agent.deployments]
 
 
+@pytest.mark.long
 @seeds
 def test_an_agent_killed_and_started_again_restarts_no_container_and_moves_no_slot(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -133,6 +141,7 @@ def test_an_agent_killed_and_started_again_restarts_no_container_and_moves_no_sl
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_an_agent_that_returns_after_failover_stops_its_duplicate_containers(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -146,6 +155,7 @@ def test_an_agent_that_returns_after_failover_stops_its_duplicate_containers(see
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("down_s", [0.2, 10.0])
 def test_containers_of_a_wiped_disk_are_adopted_or_released(seed: int, down_s: float) -> None:
@@ -163,6 +173,7 @@ def test_containers_of_a_wiped_disk_are_adopted_or_released(seed: int, down_s: f
     assert cluster.run_until(cluster.sees_all, 10.0)
 
 
+@pytest.mark.long
 @seeds
 def test_the_whole_cluster_loses_power_and_comes_back(seed: int) -> None:
     cluster = five_with_twenty(seed)
@@ -189,6 +200,7 @@ def test_the_node_list_shows_which_nodes_cannot_reach_a_dead_node(seed: int) -> 
     assert all(rows[name]["missed_by"] == [] for name in ("n0", "n1", "n2", "n3"))
 
 
+@pytest.mark.long
 @seeds
 def test_hosts_that_swap_addresses_keep_their_identities(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4, partition=Partition.HOLD, resilience=4))
@@ -206,6 +218,7 @@ def test_hosts_that_swap_addresses_keep_their_identities(seed: int) -> None:
     assert cluster.run_until(lambda: runs(cluster, 4), 20.0)
 
 
+@pytest.mark.long
 @seeds
 def test_a_new_host_that_took_the_address_of_a_failed_host_sees_it_when_it_returns(seed: int) -> None:
     cluster = cluster_of(4, seed)
@@ -222,6 +235,7 @@ def test_a_new_host_that_took_the_address_of_a_failed_host_sees_it_when_it_retur
     assert cluster.run_until(cluster.sees_all, 20.0)
 
 
+@pytest.mark.long
 def test_a_forgotten_node_is_removed_from_the_stored_peers() -> None:
     cluster = cluster_of(4, 1, swim=SwimConfig(forget_after_s=60.0))
     gone = cluster.hosts[3]

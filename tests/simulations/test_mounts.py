@@ -31,6 +31,7 @@ def violations(run: Run) -> list[str]:
     return [finding.said for finding in run.checkers.findings]
 
 
+@pytest.mark.long
 def test_each_container_gets_the_right_secrets_while_values_change_and_hosts_reboot() -> None:
     run = Run(find("changing-secrets").read())
     assert run.run_to_completion().findings == []
@@ -55,6 +56,7 @@ def replace_with_old_version(files: Files) -> None:
     files.laid = {path: file._replace(digest=small("former").digest) for path, file in files.laid.items()}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("spoil", "what"),
     [
@@ -73,6 +75,7 @@ def test_a_start_with_wrong_mounts_is_detected(spoil: Callable[[Files], None], w
     assert f"n0 started web/1 {what}" in violations(run)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lists_containers", [True, False])
 def test_a_cleanup_that_removes_the_files_of_a_running_container_is_detected(lists_containers, monkeypatch) -> None:
     run, host = running()
@@ -83,12 +86,14 @@ def test_a_cleanup_that_removes_the_files_of_a_running_container_is_detected(lis
     assert ("n0 removed the file mounted at /site while web/1 was running" in violations(run)) is not lists_containers
 
 
+@pytest.mark.long
 def test_a_secret_in_an_api_reply_is_detected_even_on_a_member() -> None:
     run, host = running()
     run.cluster.act(host, lambda agent, now: [Reply(0, to_json(external("token")))])
     assert violations(run) == ["an API reply of n0 reveals the value of a secret, config or file"]
 
 
+@pytest.mark.long
 def test_a_changed_secret_that_is_not_propagated_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     run, host = running()
     monkeypatch.setattr(

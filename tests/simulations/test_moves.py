@@ -20,9 +20,7 @@ from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run
 from simulations.host import Host
 from simulations.operator_commands import CommandLog, IssuedCommand
-from tests.simulations.support import Safely, app, cluster_of, is_whole, replace_with_release, settled
-
-pytestmark = pytest.mark.long
+from tests.simulations.support import Safely, app, cluster_of, is_whole, long, replace_with_release, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 ANONYMOUS = Mount(MountType.VOLUME, "", "/var/lib/database")
@@ -85,7 +83,7 @@ class Moving:
         return [*self.safely.violations, *(finding.said for checker in self.checkers for finding in checker.findings)]
 
 
-@pytest.mark.parametrize("spec", [DATABASE, BARE, WITH_READER], ids=["named", "anonymous", "group"])
+@pytest.mark.parametrize("spec", [DATABASE, long(BARE), long(WITH_READER)], ids=["named", "anonymous", "group"])
 def test_a_service_moves_with_its_data_and_back(spec: Spec) -> None:
     it = Moving(spec)
     before = dict(it.source.data.contents)
@@ -103,6 +101,7 @@ def test_a_service_moves_with_its_data_and_back(spec: Spec) -> None:
     assert it.target.data.set_aside == list(before.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_volumes_are_protected_from_a_prune_until_they_have_a_container_again(is_cancelled: bool) -> None:
     it, were_held = Moving(), []
@@ -116,6 +115,7 @@ def test_volumes_are_protected_from_a_prune_until_they_have_a_container_again(is
     assert not any(host.data.held for host in it.cluster.hosts)
 
 
+@pytest.mark.long
 def test_a_moved_service_waits_for_its_new_host() -> None:
     it = Moving()
     it.begin()
@@ -140,6 +140,7 @@ MOMENTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("victim", ["source", "target"])
 @pytest.mark.parametrize(
@@ -164,6 +165,7 @@ def test_a_move_survives_a_crash_at_any_step(spec: Spec, with_host: bool, victim
     it.ends_on(it.target)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["copying", "final copy"])
 def test_the_service_stays_on_its_host_if_the_disk_of_the_target_fills(moment: str) -> None:
     it = Moving()
@@ -185,6 +187,7 @@ def stopped_with_target_cut_off(spec: Spec = DATABASE, moment: str = "switching"
     return it
 
 
+@pytest.mark.long
 def test_the_source_stays_stopped_through_a_reboot_and_a_cancellation_until_the_target_replies() -> None:
     it = stopped_with_target_cut_off()
     assert it.last()["down"] == [it.target.name]
@@ -198,6 +201,7 @@ def test_the_source_stays_stopped_through_a_reboot_and_a_cancellation_until_the_
     it.ends_on(it.target)
 
 
+@pytest.mark.long
 def test_a_cancellation_that_the_target_confirms_starts_the_service_again() -> None:
     it = stopped_with_target_cut_off(moment="final copy")
     it.ask("cancel_move", slot="web")
@@ -208,6 +212,7 @@ def test_a_cancellation_that_the_target_confirms_starts_the_service_again() -> N
     it.ends_on(it.source)
 
 
+@pytest.mark.long
 def test_after_a_forced_cancellation_the_source_wins_and_the_target_keeps_its_copy() -> None:
     it = stopped_with_target_cut_off()
     it.orders.give(it.other, "cancel_move", "shop", {"app": "shop", "slot": "web", "force": True})
@@ -219,6 +224,7 @@ def test_after_a_forced_cancellation_the_source_wins_and_the_target_keeps_its_co
     assert not it.checkers[1].findings
 
 
+@pytest.mark.long
 def test_a_move_whose_source_is_cut_off_before_it_responds_is_not_reported_as_refused() -> None:
     it = Moving()
     it.cluster.cut(it.source)
@@ -229,6 +235,7 @@ def test_a_move_whose_source_is_cut_off_before_it_responds_is_not_reported_as_re
     assert "may still take effect" in raised.value.hint
 
 
+@pytest.mark.long
 def test_anonymous_volumes_do_not_fail_over_while_the_target_may_take_them() -> None:
     it = Moving(BARE)
     it.begin()
@@ -238,6 +245,7 @@ def test_anonymous_volumes_do_not_fail_over_while_the_target_may_take_them() -> 
     assert not it.cluster.running()
 
 
+@pytest.mark.long
 def test_a_move_is_given_up_when_its_target_stays_down() -> None:
     it = Moving()
     it.begin()
@@ -249,6 +257,7 @@ def test_a_move_is_given_up_when_its_target_stays_down() -> None:
     it.ends_on(it.source)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["copying", "final copy"])
 def test_a_deploy_that_changes_the_service_cancels_its_move(moment: str) -> None:
     it = Moving()
@@ -260,6 +269,7 @@ def test_a_deploy_that_changes_the_service_cancels_its_move(moment: str) -> None
     it.ends_on(it.source)
 
 
+@pytest.mark.long
 def test_the_command_resumes_a_move_and_does_nothing_after_it() -> None:
     it = Moving()
     first = it.begin()
@@ -273,6 +283,7 @@ def test_the_command_resumes_a_move_and_does_nothing_after_it() -> None:
     assert it.ask("status")["moves"] == []
 
 
+@pytest.mark.long
 def test_a_dry_run_lists_the_data_and_the_mounts_left_out_and_changes_nothing() -> None:
     logs, memory = Mount(MountType.BIND, "/var/log/shop", "/log"), Mount(MountType.TMPFS, "", "/cache")
     it = Moving(app(1, mounts=(VOLUME, ANONYMOUS, logs, memory), partition=Partition.HOLD))
@@ -284,6 +295,7 @@ def test_a_dry_run_lists_the_data_and_the_mounts_left_out_and_changes_nothing() 
     assert (it.ask("moves")["moves"], dict(it.target.agent.deployments)) == ([], {})
 
 
+@pytest.mark.long
 def test_a_slow_measurement_continues_between_requests() -> None:
     it = Moving()
     it.source.timing.engine_late_s = 7.0
@@ -291,6 +303,7 @@ def test_a_slow_measurement_continues_between_requests() -> None:
     assert it.begin()["step"] == "copying"
 
 
+@pytest.mark.long
 def test_a_finished_job_is_not_run_again_after_its_data_has_moved() -> None:
     job = Service("job", image="job", mounts=(VOLUME,), partition=Partition.HOLD)
     job = replace(job, restart=RestartPolicy(RestartCondition.NONE))
@@ -305,6 +318,7 @@ def test_a_finished_job_is_not_run_again_after_its_data_has_moved() -> None:
     assert [run.host for run in it.target.data.contents["shop_data"] if run.slot == "job/1"] == [it.source.name]
 
 
+@pytest.mark.long
 def test_other_data_on_the_target_is_not_replaced() -> None:
     it = Moving()
     theirs = it.target.data.contents["shop_data"] = (Run(it.target.name, "by hand", 0.0),)
@@ -314,6 +328,7 @@ def test_other_data_on_the_target_is_not_replaced() -> None:
     assert it.target.data.contents["shop_data"] == theirs
 
 
+@pytest.mark.long
 def test_a_replica_does_not_move_onto_the_volume_of_another_replica() -> None:
     it = Moving(app(2, mounts=(VOLUME,), partition=Partition.HOLD))
     with pytest.raises(CommandError, match="web has 2 replicas"):
@@ -323,6 +338,7 @@ def test_a_replica_does_not_move_onto_the_volume_of_another_replica() -> None:
     assert it.ask("move", slot="web/1")["to"] != it.cluster.running()["web/2"][0]
 
 
+@pytest.mark.long
 def test_two_replicas_that_move_to_one_host_at_once_do_not_replace_each_other() -> None:
     it = Moving(app(2, mounts=(VOLUME,), partition=Partition.HOLD))
     it.begin(slot="web/1")
@@ -332,6 +348,7 @@ def test_two_replicas_that_move_to_one_host_at_once_do_not_replace_each_other() 
     assert (it.findings(), it.target.data.set_aside) == ([], [])
 
 
+@pytest.mark.long
 def test_the_chosen_target_is_the_host_with_the_other_data_of_the_application() -> None:
     cache = Service(
         "cache", image="cache", mounts=(Mount(MountType.VOLUME, "keys", "/keys"),), partition=Partition.HOLD
@@ -342,6 +359,7 @@ def test_the_chosen_target_is_the_host_with_the_other_data_of_the_application() 
     assert it.ask("move", slot="web", dry_run=True)["to"] == it.target.name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("service", "slot", "code", "message"),
     [
@@ -358,6 +376,7 @@ def test_a_move_that_cannot_work_is_refused(service: dict, slot: str, code: Erro
     assert raised.value.code is code
 
 
+@pytest.mark.long
 def test_a_target_that_violates_a_constraint_is_refused() -> None:
     it = Moving()
     pinned = replace(DATABASE.services[0], constraints=(Constraint("node.hostname", True, it.source.name),))
@@ -367,6 +386,7 @@ def test_a_target_that_violates_a_constraint_is_refused() -> None:
         it.begin()
 
 
+@pytest.mark.long
 def test_a_target_with_an_older_release_is_refused() -> None:
     it = Moving(upgraded_from="0.2.0")
     replace_with_release(it.cluster, it.target, "0.2.0")
@@ -375,6 +395,7 @@ def test_a_target_with_an_older_release_is_refused() -> None:
         it.begin()
 
 
+@pytest.mark.long
 def test_a_member_with_an_older_release_keeps_up_with_a_move() -> None:
     it = Moving(WITH_READER, upgraded_from="0.2.0")
     older = next(h for h in it.cluster.hosts if h.agent.deployments and h not in (it.source, it.other))
@@ -385,6 +406,7 @@ def test_a_member_with_an_older_release_keeps_up_with_a_move() -> None:
     it.ends_on(it.target)
 
 
+@pytest.mark.long
 def test_the_checker_detects_a_start_on_an_inconsistent_copy() -> None:
     it = Moving()
     it.begin()
@@ -395,6 +417,7 @@ def test_the_checker_detects_a_start_on_an_inconsistent_copy() -> None:
     assert any("without the data" in finding for finding in it.findings())
 
 
+@pytest.mark.long
 def test_the_checker_detects_a_service_that_runs_on_both_hosts() -> None:
     it = stopped_with_target_cut_off()
     now = it.cluster.clock.now
@@ -410,6 +433,7 @@ def test_the_checker_detects_a_service_that_runs_on_both_hosts() -> None:
     ]
 
 
+@pytest.mark.long
 def test_a_drained_node_moves_its_data_and_that_of_a_service_without_replicas() -> None:
     it = Moving(WITH_READER)
     list(it.cluster.operator(it.source).command(ops.DRAIN, {}))
@@ -422,6 +446,7 @@ def test_a_drained_node_moves_its_data_and_that_of_a_service_without_replicas() 
     assert list(it.cluster.operator(it.source).command(ops.DRAIN, {}))[-1]["staying"] == []
 
 
+@pytest.mark.long
 def test_an_expelled_target_loses_its_ticket() -> None:
     it = stopped_with_target_cut_off(moment="final copy")
     assert it.source.data.offers
@@ -430,6 +455,7 @@ def test_an_expelled_target_loses_its_ticket() -> None:
     assert not it.source.data.offers
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("slot", "reason"), [("web/1", "lists other data"), ("idle/1", "only on the source")])
 def test_a_source_serves_only_the_mounts_of_its_own_slots_whatever_the_record_names(slot: str, reason: str) -> None:
     idle = Service("idle", image="img", replicas=0, mounts=(Mount(MountType.BIND, "/srv/other", "/data"),))

@@ -11,11 +11,13 @@ import pytest
 from simulations.run import Run
 from simulations.scenarios.library import Source
 from tests.simulations.mutations import MUTATIONS, SCENARIOS, Mutation
+from tests.simulations.support import soak
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("gary", "gossip", "crdt")
 PACKAGES = (*PRODUCT, "simulations")
 TIMEOUT_S = 300
+SLOW_SCENARIOS = ("disks-fail", "disk-full-for-long")
 
 # The run ends at the check's first finding, because some bugs keep the agents busy for as long as it lasts.
 RUN_UNTIL_REPORTED = """
@@ -63,9 +65,9 @@ def test_a_mutation_changes_exactly_one_place_in_the_product(mutation: Mutation)
     compile(mutated_source(mutation), mutation.file, "exec")
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", [soak(name) if name in SLOW_SCENARIOS else name for name in SCENARIOS])
 def test_a_scenario_has_no_findings_without_a_mutation(scenario: str) -> None:
+    """As a quick test, this lets ``make changed`` catch bugs like those in ``mutations.py``."""
     assert run_of(scenario).run_to_completion().findings == []
 
 

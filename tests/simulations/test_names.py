@@ -118,6 +118,7 @@ BLOG = shared("blog", service("db", "proxy", aliases=(Alias("store"),)), service
 DB_NAMES = ("db", "store", "tasks.db", "db.1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("networks", [("wiki",), ("proxy",), ("proxy", "wiki")])
 def test_an_applications_own_service_takes_precedence_even_without_replicas(networks: tuple[str, ...]) -> None:
     cluster, containers = networked()
@@ -136,6 +137,7 @@ def test_an_applications_own_service_takes_precedence_even_without_replicas(netw
     assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
 
 
+@pytest.mark.long
 def test_a_service_name_does_not_resolve_to_another_application_from_outside_the_services_networks() -> None:
     cluster, containers = networked()
     settled(cluster, BLOG)
@@ -147,6 +149,7 @@ def test_a_service_name_does_not_resolve_to_another_application_from_outside_the
     assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
 
 
+@pytest.mark.long
 def test_services_with_the_same_name_in_a_shared_network_are_distinguished_in_dns_and_output() -> None:
     cluster, containers = networked()
     settled(cluster, shared("front", service("traefik", "proxy")))
@@ -175,6 +178,7 @@ def test_services_with_the_same_name_in_a_shared_network_are_distinguished_in_dn
     assert deployed(cluster, cluster.hosts[1], shared("front", service("traefik", "proxy")))["warnings"] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("networks", [("own", "proxy"), ("proxy",)])
 def test_peers_reach_each_other_before_they_are_healthy_and_other_applications_do_not(
     networks: tuple[str, ...],
@@ -191,6 +195,7 @@ def test_peers_reach_each_other_before_they_are_healthy_and_other_applications_d
     assert cluster.run_until(lambda: containers.reached("front-traefik-1", "right") == {"quorum-right-1"}, 30.0)
 
 
+@pytest.mark.long
 def test_a_container_resolves_its_own_name_from_its_start_even_during_a_start_first_update() -> None:
     cluster, containers = networked()
     web = service("web", "own", "proxy", replicas=3, healthcheck=CHECKED, update=Update(Order.START_FIRST))
@@ -221,6 +226,7 @@ def test_hostnames_resolve_from_every_host_with_templates_and_domains() -> None:
                 assert containers.reached(client, name) == {replica}, name
 
 
+@pytest.mark.long
 def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_container() -> None:
     cluster = Cluster(3, 1, has_private_networks=True)
     for host in cluster.hosts[1:]:

@@ -72,6 +72,7 @@ def test_status_names_a_shared_network_and_not_its_key() -> None:
     assert "web" in [row["name"] for row in cluster.answer(host, "endpoints", {"app": "proxy"})["names"]]
 
 
+@pytest.mark.long
 def test_endpoints_shows_the_dns_names_even_on_a_member_without_containers() -> None:
     cluster = running(Spec("shop", (Service("db", image="db"),)))
     (applied,) = (network for host in cluster.hosts for network in network_of(host).applied.networks)
@@ -83,6 +84,7 @@ def test_endpoints_shows_the_dns_names_even_on_a_member_without_containers() -> 
         assert ["db", "default", *dict(applied.names)["db"]] in shown(endpoints_table(answer))
 
 
+@pytest.mark.long
 def test_several_services_on_a_host_without_networks_run_with_a_warning_that_names_it() -> None:
     cluster = Cluster(2, 1, has_private_networks=True)
     cluster.hosts[1].lacks_network = True
@@ -98,6 +100,7 @@ def test_several_services_on_a_host_without_networks_run_with_a_warning_that_nam
             assert ["n1" in line and "gary doctor" in line for line in network_warnings(answer)] == [True] * len(hosts)
 
 
+@pytest.mark.long
 def test_private_routes_of_a_host_are_avoided_even_outside_its_network_range() -> None:
     cluster = running()
     host = cluster.hosts[0]
@@ -117,6 +120,7 @@ def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("size_bytes", "verdict", "message"),
     [
@@ -133,6 +137,7 @@ def test_doctor_probes_the_tunnel_and_suggests_a_fix(size_bytes: int, verdict: s
     assert (found[0], message in found[1]) == (verdict, True), found
 
 
+@pytest.mark.long
 def test_doctor_reports_no_blocked_port_for_a_dead_peer() -> None:
     cluster = running()
     cluster.kill(cluster.hosts[1])
@@ -140,6 +145,7 @@ def test_doctor_reports_no_blocked_port_for_a_dead_peer() -> None:
     assert [verdict for verdict, _ in findings(cluster, cluster.hosts[0], "tunnel")] == ["ok"]
 
 
+@pytest.mark.long
 def test_doctor_reports_host_routes_that_overlap_the_network_range() -> None:
     cluster = running()
     host = cluster.hosts[0]
@@ -157,6 +163,7 @@ def test_doctor_reports_host_routes_that_overlap_the_network_range() -> None:
         assert verdict == "ok" or (route in found[1] and "network_range" in found[1])
 
 
+@pytest.mark.long
 def test_a_restarted_agent_serves_all_dns_names_before_it_reaches_a_peer_and_changes_nothing_else() -> None:
     cluster = running(replace(SHOP, services=(Service("all", image="all", mode=Mode.GLOBAL), *SHOP.services)))
     network = network_of(cluster.hosts[0])
@@ -170,6 +177,7 @@ def test_a_restarted_agent_serves_all_dns_names_before_it_reaches_a_peer_and_cha
         assert network.applied == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("down", [1, 2])
 def test_an_agent_that_starts_while_others_are_down_keeps_the_tunnels_to_their_hosts(down: int) -> None:
     cluster = running()
@@ -185,6 +193,7 @@ def test_an_agent_that_starts_while_others_are_down_keeps_the_tunnels_to_their_h
         assert routes == {(peer.key, peer.endpoint, peer.routed, False) for peer in before}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("is_down", "engine_is_slow"), [(False, False), (True, False), (True, True)])
 def test_networks_are_removed_after_the_last_container_of_a_removed_application(
     is_down: bool, engine_is_slow: bool
@@ -212,6 +221,7 @@ def test_networks_are_removed_after_the_last_container_of_a_removed_application(
     assert [network_of(each).applied for each in cluster.hosts] == [Wanted()] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("down", [0, 1])
 def test_a_host_reports_a_removal_as_finished_only_when_its_subnets_and_ports_are_free(down: int) -> None:
     cluster = running()
@@ -225,6 +235,7 @@ def test_a_host_reports_a_removal_as_finished_only_when_its_subnets_and_ports_ar
     assert not any(host.agent.deployments for host in hosts)
 
 
+@pytest.mark.long
 def test_connections_to_a_host_are_reset_if_it_dies_while_none_of_its_replicas_is_healthy() -> None:
     cluster = running(Spec("shop", (Service("web", image="web", mode=Mode.GLOBAL),)), hosts=2)
     survivor, victim = cluster.hosts

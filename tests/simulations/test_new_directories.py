@@ -64,6 +64,7 @@ def test_the_directory_is_created_where_replicas_start_and_a_dry_run_only_report
     assert len(hosts_with_path(cluster)) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [{}, {"mode": Mode.GLOBAL}, {"partition": Partition.HEAL}])
 def test_a_directory_that_has_been_used_is_never_created_again(kind: dict[str, Any]) -> None:
     cluster, spec = cluster_of(3, 1), shop(MOUNT, **kind)
@@ -79,6 +80,7 @@ def test_a_directory_that_has_been_used_is_never_created_again(kind: dict[str, A
     assert not hosts_with_path(cluster)
 
 
+@pytest.mark.long
 def test_the_directory_is_not_created_again_after_a_release_or_a_removal() -> None:
     cluster = cluster_of(3, 1)
     deploy(cluster, shop(MOUNT))
@@ -94,6 +96,7 @@ def test_the_directory_is_not_created_again_after_a_release_or_a_removal() -> No
     assert not hosts_with_path(cluster)
 
 
+@pytest.mark.long
 def test_a_global_service_does_not_create_the_directory_on_a_host_that_joins_later() -> None:
     cluster = cluster_of(2, 1)
     deploy(cluster, shop(MOUNT, mode=Mode.GLOBAL))
@@ -104,6 +107,7 @@ def test_a_global_service_does_not_create_the_directory_on_a_host_that_joins_lat
     assert hosts_with_path(cluster) == cluster.hosts[:2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
@@ -120,6 +124,7 @@ def test_a_deploy_explains_why_it_does_not_create_the_directory(spec: Spec, reas
     assert not any(host.files.own for host in cluster.hosts)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content_hash", "reason"), [("tree:rows", "may contain data"), (HIDDEN, "cannot check the path")]
 )
@@ -132,6 +137,7 @@ def test_only_a_host_that_may_run_the_service_prevents_the_creation(content_hash
     assert len(hosts_with_path(cluster)) == 2
 
 
+@pytest.mark.long
 def test_the_directory_is_not_created_until_a_deploy_reaches_every_host() -> None:
     cluster = cluster_of(3, 1)
     down, spec = cluster.hosts[2], shop(MOUNT, image="missing")
@@ -161,6 +167,7 @@ def test_a_host_that_loses_power_right_after_the_deploy_creates_the_directory_wh
     assert host.files.own == {PATH: EMPTY}
 
 
+@pytest.mark.long
 def test_a_stateful_service_gets_an_additional_directory_but_not_one_inside_a_lost_directory() -> None:
     cluster = cluster_of(2, 1)
     deploy(cluster, shop(MOUNT))
@@ -172,6 +179,7 @@ def test_a_stateful_service_gets_an_additional_directory_but_not_one_inside_a_lo
     assert not any(host.files.own for host in cluster.hosts)
 
 
+@pytest.mark.long
 def test_a_reader_and_a_writer_share_one_directory() -> None:
     cluster, spec = cluster_of(3, 1), shop(MOUNT)
     reader = replace(spec.services[0], name="reader", mounts=(replace(MOUNT, read_only=True),))

@@ -65,6 +65,7 @@ def test_a_node_name_selects_the_lines_of_a_global_replica_between_two_times() -
         run(cluster, first, "release", slot=f"web/{second.name}")
 
 
+@pytest.mark.long
 def test_following_ends_at_the_end_of_the_window() -> None:
     cluster = everywhere(2)
     host = cluster.hosts[0]
@@ -75,6 +76,7 @@ def test_following_ends_at_the_end_of_the_window() -> None:
     assert {item["line"] for item in reply_items(host.replies[number]) if item} == {"30"}
 
 
+@pytest.mark.long
 def test_a_member_with_an_older_release_is_reported_and_sends_no_unfiltered_lines() -> None:
     cluster = everywhere(2, old=1)
     new, old = cluster.hosts
@@ -114,6 +116,7 @@ def test_lines_without_times_are_never_shown_as_filtered() -> None:
     assert item["unavailable"] == "the engine does not record when lines were written"
 
 
+@pytest.mark.long
 def test_the_lines_of_a_failed_container_keep_their_times_across_a_restart() -> None:
     cluster, runner, outsider = with_outsider()
     runner.engine.crash(runner.engine.present(cluster.clock.now)[0].id, cluster.clock.now)
@@ -140,6 +143,7 @@ def test_only_an_operator_sees_the_usage_of_replicas_and_any_node_sees_that_of_h
     assert "web" not in str(hosts)
 
 
+@pytest.mark.long
 def test_a_node_that_is_unreachable_or_has_no_engine_has_a_reason_instead_of_figures() -> None:
     cluster = everywhere(3)
     first, second, third = cluster.hosts
@@ -172,6 +176,7 @@ class Measurements:
         pass
 
 
+@pytest.mark.long
 def test_nothing_is_measured_unless_asked_and_concurrent_requests_share_a_measurement() -> None:
     cluster, measurements = everywhere(2), Measurements()
     cluster.watch(measurements)

@@ -91,6 +91,7 @@ def told(cluster: Cluster, kind: str) -> list[str]:
 # Relaying nodes
 
 
+@pytest.mark.long
 @seeds
 def test_a_relay_neither_sees_nor_stores_the_data_that_it_forwards(seed: int) -> None:
     safety = Safely(*(word.encode() for word in CANARIES.values()), *FORMS)
@@ -123,6 +124,7 @@ def test_a_relay_neither_sees_nor_stores_the_data_that_it_forwards(seed: int) ->
     assert safety.violations == []
 
 
+@pytest.mark.long
 @seeds
 def test_a_non_member_is_not_sent_the_spec_when_the_members_are_unreachable(seed: int) -> None:
     safety = Safely(*(word.encode() for word in CANARIES.values()))
@@ -173,6 +175,7 @@ def test_the_scope_checker_detects_data_that_reaches_a_relaying_node() -> None:
 # Authorization
 
 
+@pytest.mark.long
 @seeds
 def test_an_unauthorized_key_is_refused_for_every_command_and_named_in_the_error(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
@@ -195,6 +198,7 @@ def test_an_unauthorized_key_is_refused_for_every_command_and_named_in_the_error
     assert cluster.answer(members[0], "status", {"app": "shop"})["state"] == "whole"
 
 
+@pytest.mark.long
 @seeds
 def test_repeated_refusals_do_not_flood_the_event_log(seed: int) -> None:
     cluster, _, others = two_members(seed, app(2, resilience=2))
@@ -219,6 +223,7 @@ def test_a_granted_key_is_authorized_until_it_is_revoked(seed: int) -> None:
     assert told(cluster, "grant")
 
 
+@pytest.mark.long
 @seeds
 def test_the_only_key_can_be_revoked_only_through_the_socket_of_a_member(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
@@ -232,6 +237,7 @@ def test_the_only_key_can_be_revoked_only_through_the_socket_of_a_member(seed: i
     assert cluster.answer(members[1], "status", {"app": "shop"})["state"] == "whole"
 
 
+@pytest.mark.long
 @seeds
 def test_a_deployment_without_operators_accepts_commands_only_through_its_members_sockets(seed: int) -> None:
     cluster = cluster_of(5, seed)
@@ -248,6 +254,7 @@ def test_a_deployment_without_operators_accepts_commands_only_through_its_member
     assert cluster.answer(outside, "status", {"app": "shop"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "given", ["", "x", "0" * 64, f"{'0' * 64}:", f"{'0' * 63}g:{'0' * 32}", f"{'A' * 64}:{'0' * 32}"]
 )
@@ -258,6 +265,7 @@ def test_an_invalid_credential_is_not_granted(given: str) -> None:
     assert reply.error["error"]["code"] == "bad_request"  # type: ignore[index]
 
 
+@pytest.mark.long
 @seeds
 def test_grants_survive_compaction_restarts_and_the_loss_of_the_granting_node(seed: int) -> None:
     cluster = settled(cluster_of(5, seed, changes_per_epoch=20), app(3))
@@ -277,6 +285,7 @@ def test_grants_survive_compaction_restarts_and_the_loss_of_the_granting_node(se
         assert commands(cluster, host, OTHER, "status", {"app": "shop"})[0]["state"] == "whole"
 
 
+@pytest.mark.long
 @seeds
 def test_following_events_continues_after_a_long_idle_period(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
@@ -324,6 +333,7 @@ def test_peers_stop_sending_events_to_a_follower_that_failed_or_restarted(seed: 
 # Clocks and restarts
 
 
+@pytest.mark.long
 @seeds
 def test_an_operator_with_a_wrong_clock_gets_an_error_that_says_so(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
@@ -336,6 +346,7 @@ def test_an_operator_with_a_wrong_clock_gets_an_error_that_says_so(seed: int) ->
     assert cluster.answer(members[0], "status", {"app": "shop"})
 
 
+@pytest.mark.long
 @seeds
 def test_another_member_answers_when_one_is_dead_or_has_just_restarted(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))

@@ -51,6 +51,7 @@ def test_a_container_that_starts_after_its_node_was_removed_is_stopped(seed: int
     assert cluster.run_until(lambda: not affected.engine.present(cluster.clock.now), 20.0)
 
 
+@pytest.mark.long
 @seeds
 def test_a_node_repeats_its_orphan_query_until_a_member_is_reachable(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))

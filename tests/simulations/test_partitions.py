@@ -27,6 +27,7 @@ from tests.simulations.support import (
 seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
+@pytest.mark.long
 @seeds
 def test_a_host_that_rejoins_stops_its_surplus_replicas_and_restarts_nothing_else(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(20))
@@ -47,6 +48,7 @@ def test_a_host_that_rejoins_stops_its_surplus_replicas_and_restarts_nothing_els
     assert after == before
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("cut_s", [3.0, 4.0, 5.0, 6.0])
 def test_a_host_that_was_cut_off_for_seconds_starts_nothing_while_its_peers_reappear(seed: int, cut_s: float) -> None:
@@ -64,6 +66,7 @@ def test_a_host_that_was_cut_off_for_seconds_starts_nothing_while_its_peers_reap
     assert before == cluster.started()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", first_of(*range(6)))
 def test_a_partition_that_heals_starts_nothing(seed: int) -> None:
     """A node may learn that a slot was withdrawn before it learns about the node that now runs the slot."""
@@ -95,6 +98,7 @@ class Starts:
         pass
 
 
+@pytest.mark.long
 @seeds
 def test_each_side_of_a_partition_runs_all_replicas_and_a_scale_on_one_side_applies_to_both(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -113,6 +117,7 @@ def test_each_side_of_a_partition_runs_all_replicas_and_a_scale_on_one_side_appl
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_a_removal_on_one_side_supersedes_scales_on_the_other_and_emits_an_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -148,6 +153,7 @@ def test_the_later_of_two_concurrent_scales_wins_and_the_other_node_emits_an_eve
     assert any(event["kind"] == "superseded" for event in events(cluster, two[0]))
 
 
+@pytest.mark.long
 @seeds
 def test_sequential_updates_and_removals_emit_no_superseded_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -165,6 +171,7 @@ def test_sequential_updates_and_removals_emit_no_superseded_event(seed: int) -> 
     assert [event for host in cluster.hosts for event in events(cluster, host) if event["kind"] == "superseded"] == []
 
 
+@pytest.mark.long
 @seeds
 def test_a_host_that_was_cut_off_during_the_removal_removes_its_containers_when_it_returns(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -180,6 +187,7 @@ def test_a_host_that_was_cut_off_during_the_removal_removes_its_containers_when_
     assert all(not host.storage.load().documents for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_a_host_that_was_off_during_the_removal_removes_its_containers_when_it_returns(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -194,6 +202,7 @@ def test_a_host_that_was_off_during_the_removal_removes_its_containers_when_it_r
     assert all(not host.storage.load().documents for host in cluster.hosts)
 
 
+@pytest.mark.long
 @seeds
 def test_a_link_that_works_one_way_moves_no_slot(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -226,6 +235,7 @@ def test_a_slot_with_partition_hold_waits_for_its_host_until_it_is_released(seed
     assert runs(cluster, 5)
 
 
+@pytest.mark.long
 @seeds
 def test_occasional_frame_loss_moves_no_slot_and_loses_no_command(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
@@ -253,6 +263,7 @@ def pass_days(cluster: Cluster, days: float) -> None:
         cluster.driver.skip_time(host, days * DAY_S)
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("sides", [(2, 3), (3, 3), (4, 4)])
 def test_two_sides_that_removed_each_other_merge_again_and_lose_no_command(seed: int, sides: tuple[int, int]) -> None:
@@ -272,6 +283,7 @@ def test_two_sides_that_removed_each_other_merge_again_and_lose_no_command(seed:
     assert safely.violations == []
 
 
+@pytest.mark.long
 def test_a_host_is_removed_after_seven_days_regardless_of_the_uptime_of_the_others() -> None:
     cluster = settled(cluster_of(5, 1), app(3))
     pass_days(cluster, 8.0)

@@ -67,6 +67,7 @@ def test_a_blocked_host_gets_no_traffic_and_is_blamed_until_its_port_is_open() -
     assert (blamed(cluster), configurations(cluster)) == ([], before)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("hosts", "blocked"), [(2, 1), (3, 3)])
 def test_no_host_is_blamed_or_refused_unless_it_is_the_odd_one_out(hosts: int, blocked: int) -> None:
     cluster = running(EVERYWHERE, hosts)
@@ -76,6 +77,7 @@ def test_no_host_is_blamed_or_refused_unless_it_is_the_odd_one_out(hosts: int, b
     assert not any(peer.is_lost for wanted in configurations(cluster) for peer in wanted.peers)
 
 
+@pytest.mark.long
 def test_a_third_host_decides_between_two_and_the_blame_outlasts_the_work_and_the_agent() -> None:
     cluster = running(Spec("shop", (Service("web", image="web", replicas=2),)))
     blocked, other = (host for host in cluster.hosts if network_of(host).applied.networks)
@@ -94,6 +96,7 @@ def test_a_third_host_decides_between_two_and_the_blame_outlasts_the_work_and_th
     assert (blamed(cluster), configurations(cluster)) == ([], [Wanted()] * 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", [3, 5])
 def test_two_hosts_that_are_cut_off_from_each_other_use_a_relay_until_the_path_works(hosts: int) -> None:
     cluster = running(EVERYWHERE, hosts)
@@ -111,6 +114,7 @@ def test_two_hosts_that_are_cut_off_from_each_other_use_a_relay_until_the_path_w
     assert configurations(cluster) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_a_low_path_mtu_is_used_until_full_size_packets_pass_again(hosts: int) -> None:
     cluster = running(EVERYWHERE)
@@ -122,6 +126,7 @@ def test_a_low_path_mtu_is_used_until_full_size_packets_pass_again(hosts: int) -
     assert configurations(cluster) == before
 
 
+@pytest.mark.long
 def test_a_flapping_path_stays_out_of_use() -> None:
     cluster, used = running(EVERYWHERE, 2), []
     for _ in range(4):
@@ -133,6 +138,7 @@ def test_a_flapping_path_stays_out_of_use() -> None:
     assert used == [True, True, False, False]
 
 
+@pytest.mark.long
 def test_a_paused_or_restarting_agent_breaks_no_path() -> None:
     cluster = running(EVERYWHERE)
     cluster.pause(cluster.hosts[1])
@@ -141,6 +147,7 @@ def test_a_paused_or_restarting_agent_breaks_no_path() -> None:
     assert not cluster.run_until(lambda: node_of(cluster.hosts[0]).conditions.paths != NO_REPORT, 30.0)
 
 
+@pytest.mark.long
 def test_a_peer_that_never_answers_probes_and_reports_nothing_keeps_its_traffic() -> None:
     cluster = running(Spec("other", (Service("db", image="db"),)), 2)
     limit(cluster, 0, cluster.hosts[1])
@@ -151,6 +158,7 @@ def test_a_peer_that_never_answers_probes_and_reports_nothing_keeps_its_traffic(
     assert (conditions.paths.silent, conditions.unreachable) == ((node_of(cluster.hosts[1]).node,), ())
 
 
+@pytest.mark.long
 def test_a_rebooted_host_gets_no_traffic_while_its_agent_is_awaited() -> None:
     cluster = running(Spec("shop", (Service("web", image="web", replicas=3),)))
     assert cluster.wire is not None

@@ -50,6 +50,7 @@ class Shop:
         return len(next(row for row in self.ask("endpoints")["names"] if row["name"] == "web")["addresses"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("check", ["", CHECK])
 def test_a_paused_container_is_shown_as_paused_gets_no_traffic_and_is_not_replaced(check: str) -> None:
     shop = Shop(f"image: web, deploy: {{replicas: 2, endpoint_mode: dnsrr}}, {check}")
@@ -84,6 +85,7 @@ def test_an_unhealthy_container_is_replaced_only_after_its_pause() -> None:
     assert shop.ask()["state"] == "whole"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 def test_a_pause_does_not_fail_an_update(order: str) -> None:
     shop = Shop(f"image: web, {CHECK}")
@@ -119,6 +121,7 @@ def shut_down(shop: Shop, what: str) -> None:
     cluster.run(20.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["host", "engine", "engine that answers while it stops"])
 def test_an_on_failure_server_runs_again_after_a_shutdown_has_stopped_it(what: str) -> None:
     shop = Shop("image: web, restart: on-failure")
@@ -127,6 +130,7 @@ def test_an_on_failure_server_runs_again_after_a_shutdown_has_stopped_it(what: s
     assert [(row["state"], row["healthy"]) for row in shop.ask("ps")["deployments"]] == [("whole", 2)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["host", "engine"])
 def test_a_job_that_finished_during_a_shutdown_does_not_run_again(what: str) -> None:
     shop = Shop("image: web")
@@ -135,6 +139,7 @@ def test_a_job_that_finished_during_a_shutdown_does_not_run_again(what: str) -> 
     assert shop.web()[1].state is ContainerState.EXITED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["on-failure", "'no'"])
 def test_a_server_that_stays_exited_is_not_shown_as_running_and_gets_no_traffic(
     policy: str, capsys: pytest.CaptureFixture[str]
@@ -151,6 +156,7 @@ def test_a_server_that_stays_exited_is_not_shown_as_running_and_gets_no_traffic(
     assert "1/2, 1 exited" in shown
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mode", "runs_s"), [("replicated", 0.1), ("replicated", 15.0), ("global", 0.1)])
 def test_a_service_that_keeps_exiting_with_0_gets_a_hint_that_works(mode: str, runs_s: float) -> None:
     shop = Shop("image: web")

@@ -24,6 +24,7 @@ def behave(cluster: Cluster, behaviour: Behaviour) -> None:
         host.engine.behave("img", behaviour)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("order", "mode"), [(Order.STOP_FIRST, Mode.REPLICATED), (Order.START_FIRST, Mode.GLOBAL)])
 def test_a_rollback_restores_the_image_that_the_tag_resolved_to_before(order: Order, mode: Mode) -> None:
     cluster = cluster_of(3, 1)
@@ -50,6 +51,7 @@ def test_a_finished_job_runs_again_only_with_another_image() -> None:
         assert [slot["job"] for slot in status(cluster)["slots"]] == ["completed"]
 
 
+@pytest.mark.long
 def test_a_global_service_converges_without_hosts_of_a_platform_that_its_image_lacks() -> None:
     cluster = Cluster(2, 1)
     cluster.add(replace(DEFAULT_CAPACITY, architecture="aarch64"))

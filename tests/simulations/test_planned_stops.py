@@ -35,6 +35,7 @@ STOPS: dict[str, Callable[[Traffic, Spec], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stop", "spec"),
     [
@@ -56,6 +57,7 @@ def test_no_host_routes_to_a_replica_when_it_gets_its_stop_signal(stop: str, spe
     assert not any(signal.routed_by for signal in signals)
 
 
+@pytest.mark.long
 def test_a_drain_waits_for_a_slow_node_that_is_only_a_member_of_the_shared_network() -> None:
     traffic = traffic_of(FRONT, replace(shop(), resilience=1), hosts=4)
     members = [traffic.one(slot).host for slot in ("web/1", "web/2")]
@@ -75,6 +77,7 @@ def test_a_member_that_never_acknowledges_delays_the_stop_for_a_bounded_time() -
     assert traffic.cluster.run_until(lambda: bool(traffic.signals), HEARING_S_MAX + 1.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -90,6 +93,7 @@ def test_there_is_no_wait_if_no_other_replica_serves(before: Spec, after: Spec) 
     assert len(traffic.signals) == before.services[0].replicas
 
 
+@pytest.mark.long
 def test_a_drain_adds_little_more_than_its_fixed_time_to_each_step_of_an_update() -> None:
     traffic = traffic_of(shop())
     began_s = traffic.cluster.clock.now
@@ -98,6 +102,7 @@ def test_a_drain_adds_little_more_than_its_fixed_time_to_each_step_of_an_update(
     assert DRAIN_S <= traffic.signals[0].at_s - began_s <= DRAIN_S + 0.5
 
 
+@pytest.mark.long
 def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_turn(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -52,6 +52,7 @@ def running(count: int, **more: Any) -> Cluster:
     return cluster
 
 
+@pytest.mark.long
 def test_a_large_file_survives_the_loss_of_all_original_copies_and_is_deleted_with_its_application() -> None:
     cluster = running(6)
     (large_file,) = status(cluster)["large_files"]
@@ -64,6 +65,7 @@ def test_a_large_file_survives_the_loss_of_all_original_copies_and_is_deleted_wi
     assert cluster.run_until(lambda: not holders(cluster) and not prepared(cluster), 30.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", Order)
 def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: Order) -> None:
     cluster = running(3)
@@ -112,6 +114,7 @@ def test_files_are_kept_while_a_slow_engine_starts_an_outdated_container() -> No
     assert cluster.run_until(lambda: first.isdisjoint(host.files.laid) and runs(cluster, 1), 60.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("replicate", [None, Replicate()])
 def test_the_checker_detects_a_start_without_initial_contents(replicate) -> None:
     def lose_contents(host, request) -> None:

@@ -80,6 +80,7 @@ def texts(item: Mapping[str, Any]) -> list[str]:
     return [line["line"] for line in item["lines"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", Order)
 @pytest.mark.parametrize(("image", "expected"), [("bad", OUTPUT), ("sick", f"health check: {CHECK_OUTPUT}")])
 def test_a_deploy_that_rolls_back_prints_what_the_failed_container_wrote(
@@ -127,6 +128,7 @@ def test_output_is_readable_through_any_node_and_stored_only_on_its_host_until_t
     assert shop.hosts_with(OUTPUT) == []
 
 
+@pytest.mark.long
 def test_a_host_that_leaves_the_deployment_keeps_no_output() -> None:
     shop = Shop(cluster_of(3, 1), app(1, resilience=1))
     assert f"  | {OUTPUT}\n" in shop.failed_deploy(app(1, resilience=1, image="bad"))
@@ -148,6 +150,7 @@ def test_the_last_run_of_a_crash_loop_is_kept_and_a_clean_update_does_not_replac
     assert [failure["lines"] for failure in shop.previous()] == [[{"stream": "stderr", "line": "second"}]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exit_code", [None, 0, 143, 3])
 def test_a_reboot_does_not_replace_the_kept_output_but_a_crash_meanwhile_does(exit_code: int | None) -> None:
     update = Update(failure_action=FailureAction.ROLLBACK)
@@ -163,6 +166,7 @@ def test_a_reboot_does_not_replace_the_kept_output_but_a_crash_meanwhile_does(ex
     assert [OUTPUT in texts(failure) for failure in shop.previous()] == [exit_code != 3]
 
 
+@pytest.mark.long
 def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
     shop = Shop(cluster_of(1, 1), app(0))
     shop.cluster.deploy(shop.at, app(SLOTS_MAX + 2, image="bad", restart=RestartPolicy(RestartCondition.NONE)))
@@ -172,6 +176,7 @@ def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
     assert repr(shop.at.storage.load().records).count(OUTPUT) == SLOTS_MAX
 
 
+@pytest.mark.long
 def test_warnings_name_members_that_are_too_old_or_do_not_respond() -> None:
     cluster = Cluster(3, 1)
     _, old, lost = cluster.hosts

@@ -68,6 +68,7 @@ class Shop:
         return DeployWatch(1, 60.0, 0.0).judge(dict(self.ask("status", app="shop")), 0.0)
 
 
+@pytest.mark.long
 def test_a_run_that_makes_later_runs_be_skipped_is_reported_until_it_is_stopped() -> None:
     shop = Shop("x-gary: {schedule: '* * * * *'}")
     assert shop.cluster.run_until(lambda: bool(shop.cluster.running()), 70.0)
@@ -88,6 +89,7 @@ def test_a_deployment_is_not_whole_while_the_host_of_a_replica_is_suspected() ->
     assert degraded_lines(shop.ask("ps", shop.witness))[1:] == [f"  {shop.host.name}: the node is not responding"]
 
 
+@pytest.mark.long
 def test_commands_answer_on_hosts_that_cannot_reach_one_member() -> None:
     shop = Shop("")
     for host in (shop.outsider, shop.witness):
@@ -97,6 +99,7 @@ def test_commands_answer_on_hosts_that_cannot_reach_one_member() -> None:
         assert shop.ask("status", host, app="shop")["name"] == shop.ask("ps", host)["deployments"][0]["name"] == "shop"
 
 
+@pytest.mark.long
 def test_the_fault_of_a_host_is_reported_until_it_ends(capsys: pytest.CaptureFixture[str]) -> None:
     shop, cause = Shop("volumes: ['data:/data']"), "the container engine is not responding"
     shop.cluster.driver.set_engine_hanging(shop.host, hangs=True)
@@ -114,6 +117,7 @@ def test_the_fault_of_a_host_is_reported_until_it_ends(capsys: pytest.CaptureFix
     assert (shop.ask("status", app="shop")["state"], shop.events()[-1].split()[0]) == ("whole", "ended")
 
 
+@pytest.mark.long
 def test_a_deployment_is_whole_again_once_it_needs_nothing_on_a_host_whose_disk_stays_full() -> None:
     shop = Shop("")
     shop.host.storage.failing = "no space left"
@@ -126,6 +130,7 @@ def test_a_deployment_is_whole_again_once_it_needs_nothing_on_a_host_whose_disk_
     assert "no space left" in found["why"]
 
 
+@pytest.mark.long
 def test_a_port_that_is_used_twice_degrades_only_the_applications_that_publish_it() -> None:
     cluster = cluster_of(2, 1, has_private_networks=True)
     for name, port in (("a", 80), ("b", 80), ("c", 81)):
@@ -137,6 +142,7 @@ def test_a_port_that_is_used_twice_degrades_only_the_applications_that_publish_i
     assert "  n1: another program or application also uses port 80/tcp" in degraded_lines(listing)
 
 
+@pytest.mark.long
 def test_an_ingress_port_is_reported_while_a_route_keeps_a_member_out_of_the_network() -> None:
     cluster = cluster_of(2, 1, has_private_networks=True)
     first, second = cluster.hosts
@@ -153,6 +159,7 @@ def test_an_ingress_port_is_reported_while_a_route_keeps_a_member_out_of_the_net
     assert cluster.answer(first, "ps")["deployments"][0]["state"] == "whole"
 
 
+@pytest.mark.long
 def test_a_node_does_not_say_whole_before_it_has_synced() -> None:
     shop = Shop("")
     assert isinstance(shop.witness.agent, Agent)
@@ -195,6 +202,7 @@ def codes(status: Mapping[str, Any]) -> tuple[str, list[str], list[str]]:
     return status["state"], degrading, others
 
 
+@pytest.mark.long
 def test_a_replica_that_was_never_placed_has_a_problem_a_metric_and_a_finding() -> None:
     cluster = cluster_of(2, 1)
     host = cluster.hosts[0]
@@ -228,6 +236,7 @@ def test_the_metric_counts_problems_beyond_those_that_a_status_lists() -> None:
     assert cluster.run_until(lambda: causes() == {"replica_unplaced", "replica_failing"}, 30.0, 0.5)
 
 
+@pytest.mark.long
 def test_doctor_does_not_call_the_copy_of_a_dead_host_current() -> None:
     world = Replicated()
     home, cluster = world.deploy(database(replicate=replace(OFTEN, max_data_loss_s=600.0))), world.cluster
@@ -244,6 +253,7 @@ def test_doctor_does_not_call_the_copy_of_a_dead_host_current() -> None:
     assert codes(cluster.answer(home, "status", {"app": "shop"})) == ("whole", [], ["copy_unreachable"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_on_home", "expected"), [(True, ("degraded", ["data_damaged"], [])), (False, ("whole", [], ["copy_damaged"]))]
 )
@@ -261,6 +271,7 @@ def test_damage_degrades_an_application_only_on_its_home(is_on_home: bool, expec
     assert codes(cluster.answer(host, "status", {"app": "shop"})) == expected
 
 
+@pytest.mark.long
 def test_data_that_cannot_be_replicated_has_a_problem_and_a_message_until_it_is() -> None:
     cluster = Replicated().cluster
     phone = Phone(cluster)
@@ -280,6 +291,7 @@ def test_data_that_cannot_be_replicated_has_a_problem_and_a_message_until_it_is(
     assert phone.during(200.0) == ["Resolved: the data of shop/web/1 is not replicated"]
 
 
+@pytest.mark.long
 def test_a_failed_job_is_reported_on_every_host_but_does_not_degrade() -> None:
     shop, title = Shop("x-gary: {schedule: '* * * * *'}"), "the job shop/web failed"
     shop.host.engine.behave("web", Behaviour(ends_after_s=2.0, exit_code=3))
@@ -306,6 +318,7 @@ def test_the_late_copies_of_an_older_agent_are_still_shown() -> None:
     assert other_lines(summary) == ["shop has 2 late copies; see: gary status shop"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("target", "fault", "expected"),
     [

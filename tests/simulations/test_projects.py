@@ -20,6 +20,7 @@ deployments = [{ compose = "compose.yaml" }]
 """
 
 
+@pytest.mark.long
 def test_no_project_secret_is_in_a_result_trace_or_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     canaries = {where: canary(where) for where in PLACES}
     project, trace, page = tmp_path / "shop", tmp_path / "run.trace", tmp_path / "run.html"

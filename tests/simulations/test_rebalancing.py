@@ -52,6 +52,7 @@ def test_replicas_move_one_at_a_time_until_they_are_spread_and_then_stay() -> No
     assert cluster.answer(first, "rebalance", SHOP)["moves"] == []
 
 
+@pytest.mark.long
 def test_sidecars_move_with_their_owners_and_stateful_replicas_stay() -> None:
     cache = Service("cache", image="img", replicas=2, mounts=(Mount(MountType.VOLUME, "", "/keys"),))
     sidecar = Service("proxy", image="img", replicas=2, network_mode="none", network_of="web")
@@ -64,6 +65,7 @@ def test_sidecars_move_with_their_owners_and_stateful_replicas_stay() -> None:
     assert running["web/1"] == running["proxy/1"] != running["web/2"] == running["proxy/2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("changed", ["label", "file"])
 def test_status_shows_a_violated_constraint_and_a_rebalance_through_any_node_fixes_it(changed: str) -> None:
     def shop(*zones: str) -> Spec:
@@ -94,6 +96,7 @@ def test_status_shows_a_violated_constraint_and_a_rebalance_through_any_node_fix
     assert result["violations"] == violations[:1]
 
 
+@pytest.mark.long
 def test_a_replica_whose_replacement_fails_keeps_running_and_the_rebalance_ends() -> None:
     cluster = uneven(app(3))
     before = cluster.started()
@@ -107,6 +110,7 @@ def test_a_replica_whose_replacement_fails_keeps_running_and_the_rebalance_ends(
     assert cluster.started() == before
 
 
+@pytest.mark.long
 def test_a_rebalance_stops_when_the_node_that_runs_it_dies() -> None:
     cluster = uneven(app(6))
     cluster.post(cluster.hosts[1], "rebalance", SHOP)
@@ -118,6 +122,7 @@ def test_a_rebalance_stops_when_the_node_that_runs_it_dies() -> None:
     assert is_whole(cluster, cluster.hosts[0])
 
 
+@pytest.mark.long
 def test_a_rebalance_leaves_the_replicas_of_an_older_agent_and_says_so() -> None:
     cluster = uneven(app(2), upgraded_from="0.2.0")
     replace_with_release(cluster, cluster.hosts[0], "0.2.0")
@@ -129,6 +134,7 @@ def test_a_rebalance_leaves_the_replicas_of_an_older_agent_and_says_so() -> None
     assert per_host(cluster) == {"n0": 2}
 
 
+@pytest.mark.long
 def test_an_applications_data_stays_on_one_host_within_a_deploy_and_across_deploys() -> None:
     cluster = Cluster(30, 1)
     cluster.form()

@@ -11,6 +11,7 @@ FRONT = Spec("front", (Service("proxy", image="proxy", replicas=3, networks=("ed
 SHOP = Spec("shop", (Service("web", image="web", replicas=3, networks=(DEFAULT_NETWORK, "edge")),), networks=(EDGE,))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("down_s", [0.5, 8.0], ids=["unnoticed", "found dead"])
 def test_no_host_routes_to_a_container_that_died_with_its_host(down_s: float) -> None:
     traffic = traffic_of(FRONT, SHOP)

@@ -9,9 +9,7 @@ import pytest
 from gary.spec import Partition
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
-from tests.simulations.support import soak
-
-pytestmark = pytest.mark.long
+from tests.simulations.support import long, soak
 
 
 def group_on(host):
@@ -60,7 +58,7 @@ def test_a_home_that_is_cut_off_is_fenced_first_and_keeps_its_last_writes():
     assert world.safely.violations == []
 
 
-@pytest.mark.parametrize("partition", list(Partition))
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, long(Partition.HEAL), long(Partition.HOLD)])
 def test_restarting_the_agent_restarts_no_container(partition):
     world, home = with_copies(partition=partition)
     started = world.cluster.started()
@@ -84,13 +82,19 @@ def test_hold_waits_for_a_promotion():
     assert not world.cluster.run_until(lambda: world.serving() != [new], 60.0)
 
 
+def test_with_hold_a_home_that_is_cut_off_stays_the_only_one_that_serves():
+    world, home = with_copies(partition=Partition.HOLD)
+    world.cluster.cut(home)
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 60.0)
+
+
 def test_heal_takes_over_on_the_last_host():
     world, old = with_copies(2, Partition.HEAL)
     world.cluster.kill(old)
     assert writers(world.until_served(20.0))[0] == old.name
 
 
-@pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HOLD, soak(Partition.HEAL)])
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, long(Partition.HOLD), soak(Partition.HEAL)])
 def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
     world, old = with_copies(4, partition)
     (target,) = (host for host in world.cluster.hosts if host not in world.holders())
@@ -104,6 +108,7 @@ def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
     assert world.safely.violations == []
 
 
+@pytest.mark.long
 def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
     world, old = with_copies()
     target, other = (host for host in world.cluster.hosts if host is not old)
@@ -115,6 +120,7 @@ def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
     assert world.cluster.run_until(lambda: group_on(other).local.store.newest > final, 15.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HEAL])
 def test_a_shutdown_hands_over(partition):
     world, old = with_copies(partition=partition)
@@ -123,6 +129,7 @@ def test_a_shutdown_hands_over(partition):
     assert world.safely.violations == []
 
 
+@pytest.mark.long
 def test_a_shutdown_with_hold_sends_a_final_snapshot_and_resumes_after_the_boot():
     world, home = with_copies(partition=Partition.HOLD)
     before = set(snapshots(home))
@@ -134,6 +141,7 @@ def test_a_shutdown_with_hold_sends_a_final_snapshot_and_resumes_after_the_boot(
     assert world.until_served(20.0) is home
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
 def test_turning_replication_on_and_off_keeps_the_data_with_one_restart_each(partition):
     world = Replicated()
@@ -149,6 +157,7 @@ def test_turning_replication_on_and_off_keeps_the_data_with_one_restart_each(par
     assert world.safely.violations == []
 
 
+@pytest.mark.long
 def test_changing_the_mode_or_the_interval_restarts_nothing():
     world, home = with_copies(partition=Partition.HOLD)
     started = world.cluster.started()
@@ -161,6 +170,7 @@ def test_changing_the_mode_or_the_interval_restarts_nothing():
     assert world.cluster.started() == started
 
 
+@pytest.mark.long
 def test_a_witness_votes_if_there_is_only_one_holder():
     world, old = with_copies(replicate=replace(OFTEN, copies=1))
     (holder,) = (host for host in world.holders() if host is not old)
@@ -168,6 +178,7 @@ def test_a_witness_votes_if_there_is_only_one_holder():
     assert world.until_served(22.0) is holder
 
 
+@pytest.mark.long
 def test_a_restore_keeps_the_present_state():
     world, home = with_copies()
     restoration = group_on(home).home.restore(group_on(home).local.store.snapshots[0].position, home.node)
@@ -178,6 +189,7 @@ def test_a_restore_keeps_the_present_state():
     assert len(snapshots(home)) < 24
 
 
+@pytest.mark.long
 def test_a_removed_application_finds_its_replicated_data_again():
     world, home = with_copies()
     assert world.cluster.command(home, "remove", {"app": "shop"}).error is None
@@ -189,6 +201,7 @@ def test_a_removed_application_finds_its_replicated_data_again():
     world.until_served(22.0)
 
 
+@pytest.mark.long
 def test_a_home_whose_store_does_not_open_lets_another_node_take_over(monkeypatch):
     def open_slowly(stores, host, request):
         yield 1000.0 if host in hanging else 0.0
@@ -202,6 +215,7 @@ def test_a_home_whose_store_does_not_open_lets_another_node_take_over(monkeypatc
     world.until_served(40.0, but=home)
 
 
+@pytest.mark.long
 def test_a_new_service_and_its_copies_avoid_hosts_without_btrfs():
     world = Replicated(4)
     for host in world.cluster.hosts[:2]:
@@ -210,6 +224,7 @@ def test_a_new_service_and_its_copies_avoid_hosts_without_btrfs():
     assert world.cluster.run_until(lambda: world.holders() == world.cluster.hosts[2:], 40.0)
 
 
+@pytest.mark.long
 def test_a_running_service_stays_up_if_its_host_cannot_replicate():
     world = Replicated()
     home = world.deploy(database(Partition.HOLD, None))
@@ -221,6 +236,7 @@ def test_a_running_service_stays_up_if_its_host_cannot_replicate():
     assert world.cluster.run_until(lambda: len(world.holders()) == 3, 90.0)
 
 
+@pytest.mark.long
 def test_another_writer_takes_over_the_data_and_its_reader_fails_over_with_it():
     world, old = with_copies()
     spec = database()

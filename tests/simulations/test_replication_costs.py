@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from gary.cli.client import Client
 from gary.cli.first_copies import copy_warnings
 from gary.data.snapshots import DiskActivity
@@ -69,6 +71,7 @@ def test_status_and_a_metric_show_the_daily_writes_and_doctor_names_a_slow_disk(
     assert "takes 40 ms" in slow["why"]
 
 
+@pytest.mark.long
 def test_the_wait_for_the_next_scrub_does_not_pile_up_timers() -> None:
     world = Replicated(3)
     world.deploy(database(Partition.FAILOVER, OFTEN))

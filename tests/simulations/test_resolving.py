@@ -54,6 +54,7 @@ def pushed(cluster: Cluster, origin: Origin, **more: Any) -> Pin:
     return cluster.registry.tags["img"]
 
 
+@pytest.mark.long
 def test_containers_follow_the_tag_and_keep_running_when_the_registry_is_down() -> None:
     cluster = cluster_of(3, 1)
     pushed(cluster, Origin.PUBLIC)
@@ -104,6 +105,7 @@ def test_rejected_registry_credentials_deploy_nothing() -> None:
     assert not members(cluster)
 
 
+@pytest.mark.long
 def test_a_non_member_gets_no_spec_or_login_and_no_member_keeps_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
     def logins() -> int:
         gc.collect()
@@ -124,6 +126,7 @@ def test_a_non_member_gets_no_spec_or_login_and_no_member_keeps_the_login(monkey
     assert logins() <= before
 
 
+@pytest.mark.long
 def test_a_member_whose_engine_is_down_asks_a_peer_to_pull() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     pin = pushed(cluster, Origin.PRIVATE)
@@ -133,6 +136,7 @@ def test_a_member_whose_engine_is_down_asks_a_peer_to_pull() -> None:
     assert pinned(cluster) == pin
 
 
+@pytest.mark.long
 def test_only_what_the_member_lacks_is_uploaded() -> None:
     cluster = settled(cluster_of(4, 1), SHOP)
     deploy(cluster, outsider(cluster), blobs=(BLOB,), **BUILT)
@@ -149,6 +153,7 @@ def test_nothing_is_uploaded_that_was_not_offered() -> None:
         artifacts.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
 
 
+@pytest.mark.long
 def test_a_local_image_is_found_on_a_peer_without_querying_a_registry() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     cluster.registry.is_silent = True
@@ -158,6 +163,7 @@ def test_a_local_image_is_found_on_a_peer_without_querying_a_registry() -> None:
     assert not cluster.counters["registry_failed"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [1, 2])
 def test_the_first_pin_replaces_containers_only_if_the_tag_has_moved(version: int) -> None:
     cluster = cluster_of(2, 1)
@@ -170,6 +176,7 @@ def test_the_first_pin_replaces_containers_only_if_the_tag_has_moved(version: in
     assert (cluster.started() == before) is (version == 1)
 
 
+@pytest.mark.long
 def test_nothing_is_pinned_or_uploaded_before_the_upgrade_is_finished() -> None:
     cluster = upgrading.cluster_of(3, upgraded=1)
     for host in reversed(cluster.hosts):
@@ -180,6 +187,7 @@ def test_nothing_is_pinned_or_uploaded_before_the_upgrade_is_finished() -> None:
     assert runs(cluster, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("host_index", [0, 1])
 def test_without_a_registry_the_first_pin_is_the_running_image_even_if_the_tag_differs_elsewhere(
     host_index: int,

@@ -31,6 +31,7 @@ def host_with_container(cluster: Cluster) -> Host:
     return next(host for host in cluster.hosts[1:] if host.engine.present(cluster.clock.now))
 
 
+@pytest.mark.long
 @seeds
 def test_a_member_whose_disk_is_from_before_it_was_invited_is_given_the_document_again(seed: int) -> None:
     cluster = cluster_of(5, seed)
@@ -60,6 +61,7 @@ def test_a_witness_whose_disk_is_from_before_it_was_invited_becomes_a_witness_ag
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0), liveness(cluster)
 
 
+@pytest.mark.long
 @seeds
 def test_a_node_leaves_again_if_the_only_record_of_its_departure_is_lost_in_a_restore(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(3, resilience=1))
@@ -77,6 +79,7 @@ def test_a_node_leaves_again_if_the_only_record_of_its_departure_is_lost_in_a_re
     assert cluster.run_until(lambda: not liveness(cluster), 120.0, 1.0), liveness(cluster)
 
 
+@pytest.mark.long
 @seeds
 def test_a_member_of_a_redeployed_application_reports_the_earlier_instance_as_removed(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
@@ -100,6 +103,7 @@ def test_a_member_of_a_redeployed_application_reports_the_earlier_instance_as_re
     assert [digest(instance) in gone.digests for gone in replies] == [True]
 
 
+@pytest.mark.long
 @seeds
 def test_a_removal_takes_effect_again_through_a_node_that_no_restored_disk_knows(
     seed: int,
@@ -123,6 +127,7 @@ def test_a_removal_takes_effect_again_through_a_node_that_no_restored_disk_knows
     assert cluster.run_until(lambda: not holders(cluster) and not cluster.running(), 60.0)
 
 
+@pytest.mark.long
 @seeds
 def test_the_tombstone_of_an_earlier_instance_does_not_affect_the_next_one(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(3, resilience=2))
@@ -140,6 +145,7 @@ def test_the_tombstone_of_an_earlier_instance_does_not_affect_the_next_one(seed:
     assert not [e for host in cluster.live() if host.agent for e in host.agent.events if e.kind == "stranger"]
 
 
+@pytest.mark.long
 @seeds
 def test_a_restored_node_continues_with_the_boot_epoch_that_its_peers_have_seen(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
@@ -174,6 +180,7 @@ def test_peers_cannot_exhaust_the_boot_epochs_of_a_node(seed: int) -> None:
     assert host.agent.counters["epochs_refused"] == 1
 
 
+@pytest.mark.long
 @seeds
 def test_a_restored_former_member_does_not_wait_for_nodes_without_the_document(seed: int) -> None:
     cluster = cluster_of(6, seed)

@@ -57,6 +57,7 @@ def return_after_removal(seed, prompt_member, behaviour):
     return cluster, container in returning.engine.living(cluster.clock.now)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_update_broken", [True, False])
 def test_a_returning_host_keeps_its_healthy_container_only_while_the_update_fails(is_update_broken):
     # The host loses its promise only if it learns of its removal before a member invites it again, which is a race.

@@ -84,6 +84,7 @@ class Scene:
         return next(each.state for each in self.first.agent.deployments.values() if each.name == "shop")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
 @pytest.mark.parametrize("through", ["first", "outsider"])
 def test_the_key_socket_gives_only_what_the_key_has(scope, through):
@@ -116,6 +117,7 @@ def test_a_viewer_sees_no_value_of_the_environment_and_no_secret_of_the_document
     assert [value for value in hidden if value in json.dumps(shown)] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("service", "reason"),
     [
@@ -141,6 +143,7 @@ def test_a_deployer_gains_no_access_by_a_file_or_by_run(service, reason):
     assert scene.state.spec == scene.spec
 
 
+@pytest.mark.long
 def test_a_deployer_keeps_but_does_not_choose_a_backup_repository():
     scene = Scene()
     scene.grant("deploy")
@@ -153,6 +156,7 @@ def test_a_deployer_keeps_but_does_not_choose_a_backup_repository():
     assert scene.run("deploy", spec=to_json(replace(scene.changed(mounts=mounts), backup=backup)))["generation"] == 3
 
 
+@pytest.mark.long
 def test_a_deployer_cannot_enter_or_bring_back_containers_with_host_access():
     scene = Scene(privileged=True)
     scene.grant("deploy")
@@ -167,6 +171,7 @@ def test_a_deployer_cannot_enter_or_bring_back_containers_with_host_access():
     assert "would have host access" in scene.refusal("rollback", app="shop", generation=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
 def test_a_backup_that_a_deployer_may_have_written_gives_no_host_access(scope):
     scene = Scene()
@@ -180,6 +185,7 @@ def test_a_backup_that_a_deployer_may_have_written_gives_no_host_access(scope):
         list(scene.cluster.operator(scene.first).use_backups(ops.RESTORE, "shop", {"spec": to_json(forged)}))
 
 
+@pytest.mark.long
 def test_a_deployer_does_not_get_the_image_that_a_host_has_under_a_name():
     scene = Scene()
     scene.cluster.transfer_service.give(scene.first, "blog-web", ONE)
@@ -191,6 +197,7 @@ def test_a_deployer_does_not_get_the_image_that_a_host_has_under_a_name():
     assert scene.client().deploy(arguments, nothing)["images"] == [{"name": "blog-web", "origin": "local"}]
 
 
+@pytest.mark.long
 def test_a_deployer_uses_a_secret_but_cannot_change_it():
     scene, secret = Scene(), external("token")
     scene.cluster.answer(scene.first, "deploy", {"spec": to_json(secret)})
@@ -199,6 +206,7 @@ def test_a_deployer_uses_a_secret_but_cannot_change_it():
     assert "changes a secret" in scene.refusal("deploy", spec=to_json(external("token", "other")))
 
 
+@pytest.mark.long
 def test_only_a_key_for_the_cluster_creates_an_application_and_gets_no_lasting_access_to_it():
     scene, blog = Scene(), app(1, name="blog", resilience=1, pin=ONE)
     scene.grant("admin")
@@ -210,6 +218,7 @@ def test_only_a_key_for_the_cluster_creates_an_application_and_gets_no_lasting_a
     assert scene.run("status", app="blog")["operators"] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
 def test_a_key_grants_nothing_that_outlasts_its_own_access(scope):
     scene = Scene()
@@ -224,6 +233,7 @@ def test_a_key_grants_nothing_that_outlasts_its_own_access(scope):
     assert scene.run("status", THIRD, app="shop")["name"] == "shop"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
 @pytest.mark.parametrize("ending", ["revocation", "reduction", "expiry"])
 def test_lost_access_ends_streams_in_time_and_stays_lost_after_restarts(scope, ending):
@@ -247,6 +257,7 @@ def test_lost_access_ends_streams_in_time_and_stays_lost_after_restarts(scope, e
         assert "not authorized" in scene.refusal("restart", host=host, app="shop")
 
 
+@pytest.mark.long
 def test_a_grant_for_the_nodes_is_listed_and_revoked_and_its_replay_changes_nothing():
     scene = Scene()
     cluster, key = scene.cluster, KEY.public.hex()
@@ -265,6 +276,7 @@ def test_a_grant_for_the_nodes_is_listed_and_revoked_and_its_replay_changes_noth
     assert scene.run("drain", node=scene.outsider.name)["drained"]
 
 
+@pytest.mark.long
 def test_a_key_can_be_granted_again_in_the_second_of_its_revocation():
     scene = Scene()
     for _ in range(3):
@@ -272,6 +284,7 @@ def test_a_key_can_be_granted_again_in_the_second_of_its_revocation():
         scene.cluster.answer(scene.first, "grant_cluster", {"operator": KEY.public.hex(), "revoke": True})
 
 
+@pytest.mark.long
 def test_events_and_history_name_the_key_behind_each_change():
     scene, key = Scene(), KEY.public.hex()
     scene.grant("deploy")
@@ -286,6 +299,7 @@ def test_events_and_history_name_the_key_behind_each_change():
     assert last["message"].startswith(f"refused a command: the key {key} requested deploy")
 
 
+@pytest.mark.long
 def test_the_verification_secret_of_a_limited_key_gets_no_node_into_the_document():
     scene = Scene()
     for role, is_accepted in (("admin", True), ("view", False)):
@@ -294,6 +308,7 @@ def test_the_verification_secret_of_a_limited_key_gets_no_node_into_the_document
         assert is_proven(scene.state, given, "a", "b") is is_accepted
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("role", "expires_s"), [("view", None), ("admin", 3600)])
 @pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
 def test_a_node_of_0_14_gives_a_limited_key_nothing_and_keeps_its_grant(scope, role, expires_s):
@@ -313,6 +328,7 @@ def test_a_node_of_0_14_gives_a_limited_key_nothing_and_keeps_its_grant(scope, r
     assert scene.run("status", host=scene.outsider, app="shop")["name"] == "shop"
 
 
+@pytest.mark.long
 def test_a_deployer_runs_no_container_on_a_node_of_0_14():
     scene = Scene("0.14.0")
     settled(

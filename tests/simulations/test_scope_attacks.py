@@ -165,6 +165,7 @@ def test_forged_messages_of_a_non_member_reveal_nothing_and_change_nothing(seed:
     assert is_whole(cluster, members[0])
 
 
+@pytest.mark.long
 @seeds
 def test_advertising_a_guessed_deployment_id_yields_no_document_or_commands(seed: int) -> None:
     safety, tap = Safely(CANARY.encode()), Tap()
@@ -184,6 +185,7 @@ def test_advertising_a_guessed_deployment_id_yields_no_document_or_commands(seed
     assert hostile.agent.counters["orders_taken"] == 0
 
 
+@pytest.mark.long
 @seeds
 def test_a_false_sole_holder_learns_nothing_about_the_deployment(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """With all members down, the operator's command reaches only the lying node, which receives only a greeting."""
@@ -222,6 +224,7 @@ class Liar:
         return {"name": "shop", "watchword": b"w" * 16, "state": "whole"}
 
 
+@pytest.mark.long
 @seeds
 def test_replayed_frames_and_envelopes_have_no_effect(seed: int) -> None:
     tap = Tap()
@@ -320,6 +323,7 @@ TAMPERINGS: dict[str, Tampering] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["hello", "status"])
 @pytest.mark.parametrize("tampering", TAMPERINGS)
 def test_a_tampered_response_is_rejected(tampering: str, operation: str) -> None:
@@ -330,6 +334,7 @@ def test_a_tampered_response_is_rejected(tampering: str, operation: str) -> None
     assert refused.value.code in (ErrorCode.INTERNAL, ErrorCode.UNAVAILABLE)
 
 
+@pytest.mark.long
 def test_a_redirect_to_another_deployment_is_detected() -> None:
     """The local agent returns the members of another deployment of the same operator."""
     cluster = settled(cluster_of(8, 1), app(2, resilience=2))
@@ -353,6 +358,7 @@ def test_a_redirect_to_another_deployment_is_detected() -> None:
 # Volunteers and former members
 
 
+@pytest.mark.long
 @seeds
 def test_a_call_reveals_only_requirements_and_uninvited_nodes_get_nothing(seed: int) -> None:
     tap, safety = Tap(), Safely(CANARY.encode(), *FORMS)
@@ -376,6 +382,7 @@ def test_a_call_reveals_only_requirements_and_uninvited_nodes_get_nothing(seed: 
     assert safety.violations == []
 
 
+@pytest.mark.long
 @seeds
 def test_a_member_that_left_is_sent_no_further_changes(seed: int) -> None:
     tap = Tap()
@@ -407,6 +414,7 @@ def test_a_member_that_left_is_sent_no_further_changes(seed: int) -> None:
     assert not [message for message in received if isinstance(message, DOCUMENT_MESSAGES)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "report", [{"containers": [1]}, {"reasons": 1}, {"trouble": b"x"}, {"containers": [{"slot": "web/1", "ports": 1}]}]
 )
@@ -424,6 +432,7 @@ def test_a_malformed_report_from_one_member_does_not_break_status(report: Mappin
     assert json.loads(json.dumps(reply.item))["name"] == "shop"
 
 
+@pytest.mark.long
 def test_events_of_a_deployment_are_visible_only_on_its_members() -> None:
     tap = Tap()
     cluster, members, others = two_members(1, app(2, resilience=2))

@@ -105,6 +105,7 @@ def test_the_one_printed_command_gives_access_to_an_application_and_all_that_it_
     assert scene.newcomer.call(ops.DEPLOY, spec=to_json(secret(NAME, b"new")))["generation"] == 2
 
 
+@pytest.mark.long
 def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at_once(scene: Scene) -> None:
     spec = to_json(using_both("wiki"))
     refusal = scene.refusal(ops.DEPLOY, spec=spec)
@@ -113,6 +114,7 @@ def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at
     assert scene.newcomer.call(ops.DEPLOY, spec=spec)["created"]
 
 
+@pytest.mark.long
 def test_a_revocation_keeps_what_another_application_of_the_key_uses(scene: Scene) -> None:
     for name in ("shop", "blog"):
         scene.follow(scene.refusal(ops.STATUS, app=name).hint)
@@ -128,6 +130,7 @@ def test_a_revocation_keeps_what_another_application_of_the_key_uses(scene: Scen
     assert scene.gary(f"gary grant blog {KEY} --revoke --with-shared").exit_code == 4
 
 
+@pytest.mark.long
 def test_a_user_cannot_grant_what_they_lack_and_is_told_who_can_finish(scene: Scene) -> None:
     colleague = scene.cluster.operator(scene.outside, COLLEAGUE).shared_credential("shop")
     assert scene.gary(f"gary grant shop {colleague}").exit_code == 0
@@ -142,6 +145,7 @@ def test_a_user_cannot_grant_what_they_lack_and_is_told_who_can_finish(scene: Sc
     assert scene.access() == {"shop", DOCUMENT, "proxy"}
 
 
+@pytest.mark.long
 def test_a_derived_verification_secret_is_not_accepted_for_the_deploy_of_an_application(scene: Scene) -> None:
     scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
     own = scene.cluster.operator(scene.outside, NEWCOMER).shared_credential("shop")
@@ -150,6 +154,7 @@ def test_a_derived_verification_secret_is_not_accepted_for_the_deploy_of_an_appl
         scene.newcomer.call(ops.DEPLOY, spec=to_json(BLOG))
 
 
+@pytest.mark.long
 def test_a_revocation_covers_what_the_application_has_dropped(scene: Scene) -> None:
     scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
     scene.cluster.answer(scene.member, "deploy", {"spec": to_json(app(1, resilience=1))})
@@ -157,6 +162,7 @@ def test_a_revocation_covers_what_the_application_has_dropped(scene: Scene) -> N
     assert scene.access() == set()
 
 
+@pytest.mark.long
 def test_a_narrow_revocation_lists_what_remains_and_the_command_that_ends_it(scene: Scene) -> None:
     scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
     scene.gary(f"gary grant --cluster {scene.cluster.operator(scene.member, NEWCOMER).credential('')} --role admin")

@@ -73,6 +73,7 @@ def cluster_with_proxy(seed: int, **options: Any) -> Cluster:
     return cluster
 
 
+@pytest.mark.long
 @seeds
 def test_a_proxy_reaches_the_services_of_another_application_and_others_do_not(seed: int) -> None:
     cluster = cluster_with_proxy(seed)
@@ -93,6 +94,7 @@ def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, A
     return repr(error)
 
 
+@pytest.mark.long
 @seeds
 def test_a_dns_name_in_a_shared_network_follows_its_service_after_a_host_failure(seed: int) -> None:
     cluster = cluster_with_proxy(seed)
@@ -118,6 +120,7 @@ def test_a_deploy_creates_a_missing_shared_network_and_reports_it() -> None:
     assert cluster.run_until(lambda: proxy_reaches_shop(cluster), 20.0)
 
 
+@pytest.mark.long
 def test_applications_that_created_a_network_during_a_partition_connect_after_it_heals() -> None:
     cluster = cluster_of(4, 1, has_private_networks=True)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
@@ -135,6 +138,7 @@ def edge_status(cluster: Cluster) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.long
 @seeds
 def test_addresses_in_a_shared_network_survive_agent_restarts_and_compaction(seed: int) -> None:
     cluster = cluster_with_proxy(seed, changes_per_epoch=20)
@@ -149,6 +153,7 @@ def test_addresses_in_a_shared_network_survive_agent_restarts_and_compaction(see
     assert proxy_reaches_shop(cluster)
 
 
+@pytest.mark.long
 @seeds
 def test_a_shared_network_can_be_removed_only_when_it_is_unused(seed: int) -> None:
     cluster = cluster_with_proxy(seed)
@@ -162,6 +167,7 @@ def test_a_shared_network_can_be_removed_only_when_it_is_unused(seed: int) -> No
     cluster.answer(cluster.hosts[5], "remove", {"app": "edge"})
 
 
+@pytest.mark.long
 def test_a_network_and_an_application_cannot_share_a_name() -> None:
     cluster = cluster_with_proxy(1)
     taken = replace(ISOLATED, name="edge")
@@ -170,6 +176,7 @@ def test_a_network_and_an_application_cannot_share_a_name() -> None:
     assert "taken by an application" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(network)})
 
 
+@pytest.mark.long
 def test_a_node_without_the_network_key_is_refused() -> None:
     cluster = cluster_with_proxy(1)
     members = {member["name"] for member in cluster.answer(cluster.hosts[0], "status", {"app": "edge"})["members"]}

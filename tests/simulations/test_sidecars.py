@@ -37,6 +37,7 @@ def host_of(cluster: Cluster, slot: str):
     return next(host for host in cluster.hosts if host.name in cluster.running()[slot])
 
 
+@pytest.mark.long
 @seeds
 def test_a_sidecar_follows_its_owner_through_an_update_a_host_failure_a_partition_and_a_drain(seed: int) -> None:
     cluster = settled(cluster_of(6, seed, has_private_networks=True), Spec("shop", (APP, VPN)))
@@ -57,6 +58,7 @@ def test_a_sidecar_follows_its_owner_through_an_update_a_host_failure_a_partitio
     assert cluster.run_until(lambda: pairs(cluster) == 2 and host_of(cluster, "vpn/1") is not leaving, 30.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("data", [{}, WITH_DATA], ids=["without data", "with data"])
 def test_a_service_that_becomes_a_sidecar_is_paired_on_the_host_that_has_its_data(data: dict) -> None:
     app, vpn = replace(APP, replicas=1, **data), replace(VPN, replicas=1)
@@ -74,6 +76,7 @@ def test_global_services_are_paired_on_each_node_without_private_networks() -> N
     assert pairs(settled(cluster_of(3, 1), Spec("shop", services))) == 3
 
 
+@pytest.mark.long
 def test_status_names_the_replica_that_a_sidecar_waits_for() -> None:
     cluster, nowhere = cluster_of(3, 1), (Constraint("node.hostname", True, "nobody"),)
     cluster.deploy(cluster.hosts[0], Spec("shop", (APP, replace(VPN, constraints=nowhere))))

@@ -82,6 +82,7 @@ def test_by_default_the_copies_of_a_busy_service_lack_at_most_five_seconds():
     assert world.status()["max_data_loss_s"] == 180
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("replicate", [replace(DEFAULT, is_default_explicit=True), OFTEN])
 def test_an_explicit_interval_is_kept(replicate):
     assert World(replicate).taken_in(2 * replicate.every_s) == 2
@@ -96,6 +97,7 @@ def test_a_lasting_load_leaves_no_debt():
     assert list(intervals([(20.0, 10**9)] * 10 + [(0.5, 0)], every_s=60.0))[-2:] == [60.0, INTERVAL_S_MIN]
 
 
+@pytest.mark.long
 def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
     world = World()
     with monkeypatch.context() as burst:
@@ -104,6 +106,7 @@ def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
     assert world.taken_in(20.0) >= 4
 
 
+@pytest.mark.long
 def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
@@ -135,6 +138,7 @@ def test_unchanged_data_needs_no_snapshot_and_no_write_and_is_never_late(replica
     assert world.taken_in(1.5) == 1
 
 
+@pytest.mark.long
 def test_an_unchanged_copy_takes_over_long_after_it_was_made_and_after_a_restart():
     world = World(OFTEN)
     world.become_quiet()
@@ -145,6 +149,7 @@ def test_an_unchanged_copy_takes_over_long_after_it_was_made_and_after_a_restart
     assert world.takeover().lost_s <= 25
 
 
+@pytest.mark.long
 def test_a_copy_of_data_that_has_changed_again_becomes_too_old():
     world = World(OFTEN)
     world.become_quiet()
@@ -156,6 +161,7 @@ def test_a_copy_of_data_that_has_changed_again_becomes_too_old():
     assert not world.cluster.run_until(world.serving, 40.0)
 
 
+@pytest.mark.long
 def test_a_watch_that_hangs_does_not_stop_the_snapshots(monkeypatch):
     world = World(OFTEN)
     world.become_quiet()
@@ -202,6 +208,7 @@ def test_idle_groups_share_their_frames_and_are_rarely_advanced():
     assert advances < 1.5 * leases
 
 
+@pytest.mark.long
 def test_snapshots_are_frequent_again_as_soon_as_a_holder_is_back():
     world = World()
     world.home.fails_transfers = True
@@ -210,6 +217,7 @@ def test_snapshots_are_frequent_again_as_soon_as_a_holder_is_back():
     assert world.taken_in(30.0) >= 4
 
 
+@pytest.mark.long
 def test_the_checker_of_idle_clusters_finds_more_disk_writes_than_snapshots_need():
     world = World()
     for number in range(int(30.0 / INTERVAL_S_MIN) + 10):
@@ -218,6 +226,7 @@ def test_the_checker_of_idle_clusters_finds_more_disk_writes_than_snapshots_need
     assert any(f"{world.home.name} wrote to disk" in problem for problem in growth(world.cluster, 30.0))
 
 
+@pytest.mark.long
 def test_the_checker_of_copies_finds_those_that_do_not_follow_changes(monkeypatch):
     world = Replicated()
     checker = RestoredCopies(ReplicatedWrites(world.cluster))

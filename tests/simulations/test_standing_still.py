@@ -16,6 +16,7 @@ def five_hosts_with_ten_replicas(seed: int) -> Cluster:
     return cluster
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("duration_s", [1.0, 3.0, 10.0, 60.0])
 def test_a_paused_agent_starts_nothing_when_it_resumes(seed: int, duration_s: float) -> None:
@@ -34,6 +35,7 @@ def test_a_paused_agent_starts_nothing_when_it_resumes(seed: int, duration_s: fl
         assert own_slots.isdisjoint(elsewhere)
 
 
+@pytest.mark.long
 @seeds
 def test_an_agent_that_is_starved_for_a_minute_causes_no_replacement(seed: int) -> None:
     cluster = five_hosts_with_ten_replicas(seed)
@@ -68,6 +70,7 @@ def test_failover_completes_in_time_while_another_member_is_paused(seed: int) ->
     assert cluster.run_until(lambda: runs(cluster, 10) and is_whole(cluster, paused), 30.0)
 
 
+@pytest.mark.long
 @seeds
 def test_the_last_surviving_node_takes_over_all_slots_without_confirmation_from_peers(seed: int) -> None:
     cluster = five_hosts_with_ten_replicas(seed)

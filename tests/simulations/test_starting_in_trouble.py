@@ -43,6 +43,7 @@ def renumber(cluster: Cluster) -> None:
     cluster.run(30.0)
 
 
+@pytest.mark.long
 @seeds
 def test_a_node_with_a_full_disk_runs_its_slots_offline_and_rejoins_when_space_is_freed(seed: int) -> None:
     cluster, safely, tap = cluster_of(3, seed), Safely(), Tap()
@@ -78,6 +79,7 @@ def test_a_witness_that_started_on_a_full_disk_does_not_take_over_slots_of_uncon
     assert doctor_problems(cluster, witness) == {}
 
 
+@pytest.mark.long
 def test_a_node_that_started_on_a_full_disk_rejects_commands_with_the_reason_and_queues_none() -> None:
     cluster = settled(cluster_of(2, seed=1), app(2))
     host, other = cluster.hosts
@@ -135,6 +137,7 @@ def test_doctor_names_the_lost_peers_and_the_fix_after_all_addresses_change() ->
     assert "'gary join HOST:PORT'" in found["remedy"]
 
 
+@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("joins", [[(1, 0), (2, 0), (3, 0)], [(0, 1), (0, 2), (0, 3)], [(0, 1), (2, 3), (1, 2)]])
 def test_hosts_that_all_have_new_addresses_join_again_without_a_token(seed: int, joins: list[tuple[int, int]]) -> None:
@@ -148,6 +151,7 @@ def test_hosts_that_all_have_new_addresses_join_again_without_a_token(seed: int,
     assert [doctor_problems(cluster, host) for host in cluster.hosts] == [{}] * 4
 
 
+@pytest.mark.long
 def test_a_node_that_lost_its_peers_cannot_join_another_cluster_without_a_token() -> None:
     cluster = settled(cluster_of(2, seed=1), app(2))
     stranger = cluster.add()
@@ -171,6 +175,7 @@ def test_a_last_peer_that_left_is_not_reported_as_lost() -> None:
     assert doctor_problems(cluster, cluster.hosts[0]) == {}
 
 
+@pytest.mark.long
 def test_two_live_nodes_with_the_same_name_are_listed_by_id_and_address() -> None:
     cluster = cluster_of(3, seed=1)
     other, original, clone = cluster.hosts

@@ -107,6 +107,7 @@ def test_a_retired_key_cannot_be_exchanged_for_the_new_one():
     assert not holds_secret(accomplice, root)
 
 
+@pytest.mark.long
 def test_a_retired_key_changes_nothing_also_after_restarts_and_earlier_statements_stay():
     cluster = cluster_of(4, 1)
     *hosts, lost = cluster.hosts
@@ -136,6 +137,7 @@ def test_a_recovery_ends_the_overlap_of_earlier_rotations():
     assert cluster.answer(host, "trust")["roots"] == [root]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("retires", [False, True])
 def test_a_returning_node_that_hears_the_thief_first_forgets_that_when_it_is_invited_again(retires):
     cluster = cluster_of(3, 1)
@@ -161,6 +163,7 @@ def test_a_returning_node_that_hears_the_thief_first_forgets_that_when_it_is_inv
     assert THIEF not in ledger(owner).operators
 
 
+@pytest.mark.long
 def test_a_revocation_that_the_recovering_node_had_missed_reaches_all_nodes():
     cluster = cluster_of(3, 1)
     owner, _, apart = cluster.hosts
@@ -176,6 +179,7 @@ def test_a_revocation_that_the_recovering_node_had_missed_reaches_all_nodes():
     assert len({trusts(host)[3] for host in cluster.hosts}) == 1
 
 
+@pytest.mark.long
 def test_a_node_that_appears_after_a_recovery_gets_no_certificate_from_a_restarted_node():
     cluster = cluster_of(3, 1)
     owner, other, unknown = cluster.hosts
@@ -206,6 +210,7 @@ def test_a_node_that_joins_after_a_recovery_follows_later_rotations():
     assert cluster.run_until(lambda: root_of(new) == root and is_certified(new), 20.0)
 
 
+@pytest.mark.long
 def test_grants_leave_room_in_the_ledger_for_expulsions_and_a_recovery():
     cluster = cluster_of(3, 1)
     owner, other, lost = cluster.hosts
@@ -224,6 +229,7 @@ def test_grants_leave_room_in_the_ledger_for_expulsions_and_a_recovery():
     assert len(ledger(other).operators[OWNER]) == 2000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
 @pytest.mark.parametrize("urgent", [False, True])
 def test_rotations_work_in_both_directions_beside_a_release(release, urgent):
@@ -239,6 +245,7 @@ def test_rotations_work_in_both_directions_beside_a_release(release, urgent):
         assert cluster.sees_all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
 def test_a_release_opens_a_retirement_on_disk_and_obeys_it_once_upgraded(release):
     cluster = cluster_of(2, 1, upgraded_from=release)
@@ -254,6 +261,7 @@ def test_a_release_opens_a_retirement_on_disk_and_obeys_it_once_upgraded(release
     assert trusts(old) == trusts(owner)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
 def test_a_release_can_join_after_a_recovery(release):
     cluster = cluster_of(2, 1, upgraded_from=release)

@@ -69,6 +69,7 @@ def test_replicas_return_to_their_hosts_after_a_long_time_and_compactions() -> N
     assert shop.cluster.running() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pause_s", [0.0, 0.05, 0.5])
 def test_a_start_that_is_stopped_again_keeps_the_host(pause_s: float) -> None:
     shop = Shop()
@@ -93,6 +94,7 @@ def test_a_start_waits_for_the_host_and_the_running_slot_fails_over_as_before() 
     assert len(shop.hosts()) == 1
 
 
+@pytest.mark.long
 def test_a_released_slot_starts_without_its_host() -> None:
     shop = Shop()
     shop.run("stop")
@@ -105,6 +107,7 @@ def test_a_released_slot_starts_without_its_host() -> None:
     assert shop.hosts() == [new]
 
 
+@pytest.mark.long
 def test_a_host_that_was_replaced_before_the_stop_does_not_get_the_slot_back() -> None:
     shop = Shop()
     shop.lose_home()
@@ -117,6 +120,7 @@ def test_a_host_that_was_replaced_before_the_stop_does_not_get_the_slot_back() -
     assert shop.hosts() == [new]
 
 
+@pytest.mark.long
 def test_a_deploy_that_adds_shared_data_starts_both_services_on_the_host() -> None:
     shop, named = Shop(), Mount(MountType.VOLUME, "files", "/files")
     shop.run("stop")
@@ -128,6 +132,7 @@ def test_a_deploy_that_adds_shared_data_starts_both_services_on_the_host() -> No
     assert shop.cluster.running() == {"api/1": [shop.home.name], "web/1": [shop.home.name]}
 
 
+@pytest.mark.long
 def test_the_volume_is_needed_until_a_release_which_covers_only_one_stop() -> None:
     shop = Shop(count=2)
     shop.drain(shop.other)
@@ -142,6 +147,7 @@ def test_the_volume_is_needed_until_a_release_which_covers_only_one_stop() -> No
         shop.run("start")
 
 
+@pytest.mark.long
 def test_the_host_leaves_only_if_the_data_is_abandoned() -> None:
     shop = Shop()
     shop.run("stop")

@@ -59,6 +59,7 @@ def on(host: int, service: Service) -> Service:
     return replace(service, constraints=(Constraint("node.hostname", True, f"n{host}"),))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", STOPS)
 def test_a_stopping_container_keeps_its_connectivity_until_it_exits(cause: str) -> None:
     traffic = traffic_of(QUEUE, shop(DB, WORKER), hosts=4, stop_s=STOP_S)
@@ -77,6 +78,7 @@ def test_a_stopping_container_keeps_its_connectivity_until_it_exits(cause: str) 
     assert traffic.cluster.clock.now >= began_s + STOP_S
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", Order)
 def test_a_stopping_container_keeps_a_network_that_its_application_no_longer_uses(order: Order) -> None:
     alone = Service("worker", image="worker", networks=(DEFAULT_NETWORK, "edge"), update=Update(order=order))
@@ -89,6 +91,7 @@ def test_a_stopping_container_keeps_a_network_that_its_application_no_longer_use
     assert not traffic.runs(worker)
 
 
+@pytest.mark.long
 def test_a_service_stays_reachable_in_a_dropped_network_until_it_is_updated() -> None:
     db = replace(DB, replicas=2)
     traffic = traffic_of(shop(db, replace(WORKER, networks=("store",))), stop_s=STOP_S)
@@ -134,6 +137,7 @@ def test_a_removal_stops_each_service_when_its_dependents_have_exited() -> None:
     assert not any(host.private_network and host.private_network.applied.networks for host in cluster.hosts)
 
 
+@pytest.mark.long
 def test_the_order_holds_through_a_service_without_replicas() -> None:
     traffic = traffic_of(chain(replicas=0), stop_s=STOP_S)
     remove(traffic)
@@ -141,6 +145,7 @@ def test_the_order_holds_through_a_service_without_replicas() -> None:
     assert (traffic.signals[-1].slot, traffic.signals[-1].beside) == ("db/1", [])
 
 
+@pytest.mark.long
 def test_a_dead_member_delays_a_removal_only_until_it_is_declared_dead() -> None:
     traffic = traffic_of(chain())
     traffic.cluster.kill(traffic.cluster.hosts[2])
@@ -148,6 +153,7 @@ def test_a_dead_member_delays_a_removal_only_until_it_is_declared_dead() -> None
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 10.0)
 
 
+@pytest.mark.long
 def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_periods() -> None:
     traffic = traffic_of(chain(stop_grace_period_s=20.0))
     traffic.cluster.hosts[1].timing.stop_s = (600.0, 600.0)
@@ -158,6 +164,7 @@ def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_period
     assert "db/1" in signalled(traffic)
 
 
+@pytest.mark.long
 def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_release() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     replace_with_release(traffic.cluster, traffic.cluster.hosts[2], releases()[-1])
@@ -174,6 +181,7 @@ def have_exited(traffic: Traffic, *slots: str) -> bool:
     return not any(running.slot in slots for running in traffic.running())
 
 
+@pytest.mark.long
 def test_a_stop_ends_each_service_when_its_dependents_have_exited() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     stop(traffic)
@@ -181,6 +189,7 @@ def test_a_stop_ends_each_service_when_its_dependents_have_exited() -> None:
     assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
 
 
+@pytest.mark.long
 def test_named_services_stop_in_order_and_do_not_wait_for_those_that_keep_running() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     stop(traffic, "db", "api")
@@ -191,6 +200,7 @@ def test_named_services_stop_in_order_and_do_not_wait_for_those_that_keep_runnin
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", [stop, remove])
 def test_a_second_command_waits_for_the_containers_that_a_stop_has_signalled(second: Callable[[Traffic], None]) -> None:
     traffic = traffic_of(chain(replicas=0), stop_s=STOP_S)
@@ -201,6 +211,7 @@ def test_a_second_command_waits_for_the_containers_that_a_stop_has_signalled(sec
     assert have_exited(traffic, "web/1")
 
 
+@pytest.mark.long
 def test_a_service_that_was_stopped_earlier_delays_no_stop() -> None:
     traffic = traffic_of(chain())
     stop(traffic, "web", "api")
@@ -209,6 +220,7 @@ def test_a_service_that_was_stopped_earlier_delays_no_stop() -> None:
     assert traffic.cluster.run_until(lambda: not any(traffic.running()), 1.0)
 
 
+@pytest.mark.long
 def test_a_start_during_a_stop_keeps_the_containers_that_were_waiting() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     stop(traffic)
@@ -219,6 +231,7 @@ def test_a_start_during_a_stop_keeps_the_containers_that_were_waiting() -> None:
     assert sorted(running.slot for running in traffic.running()) == ["api/1", "cron/1", "db/1", "web/1"]
 
 
+@pytest.mark.long
 def test_a_dead_host_delays_a_stop_only_until_it_is_declared_dead() -> None:
     traffic = traffic_of(chain())
     traffic.cluster.kill(traffic.cluster.hosts[2])
@@ -226,6 +239,7 @@ def test_a_dead_host_delays_a_stop_only_until_it_is_declared_dead() -> None:
     assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 10.0)
 
 
+@pytest.mark.long
 def test_a_dependent_whose_engine_is_down_delays_a_stop_only_for_its_grace_period() -> None:
     traffic = traffic_of(chain())
     traffic.cluster.hosts[2].engine.go_down()
@@ -235,6 +249,7 @@ def test_a_dependent_whose_engine_is_down_delays_a_stop_only_for_its_grace_perio
     assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 3.0)
 
 
+@pytest.mark.long
 def test_a_stop_gives_the_containers_of_an_older_release_their_grace_period() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     replace_with_release(traffic.cluster, traffic.cluster.hosts[2], "0.14.0")
@@ -244,6 +259,7 @@ def test_a_stop_gives_the_containers_of_an_older_release_their_grace_period() ->
     assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
 
 
+@pytest.mark.long
 def test_a_stop_ends_if_an_older_release_runs_a_service_in_the_middle() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     replace_with_release(traffic.cluster, traffic.cluster.hosts[1], "0.14.0")
@@ -260,6 +276,7 @@ DATABASES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", DATABASES)
 def test_a_replicated_or_global_service_serves_until_its_dependent_has_exited(kind: str) -> None:
     traffic, exit_s = traffic_of(), 25.0

@@ -190,6 +190,7 @@ def test_a_node_that_left_no_longer_answers_ledger_requests(seed: int) -> None:
     assert not any(isinstance(effect, Send) for effect in agent.received(asker, Lane.BULK, frame, cluster.clock.now))
 
 
+@pytest.mark.long
 @seeds
 def test_a_flood_of_ledger_requests_is_rate_limited(seed: int) -> None:
     cluster = cluster_of(2, seed)

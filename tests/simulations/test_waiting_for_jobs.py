@@ -63,6 +63,7 @@ class Operator:
         }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("services", "count"), [(JOB, 2), (EVERYWHERE, 3)])
 def test_a_deploy_waits_for_jobs_that_take_long(services: str, count: int) -> None:
     operator = Operator(2 * STALL_TIMEOUT_S)
@@ -73,6 +74,7 @@ def test_a_deploy_waits_for_jobs_that_take_long(services: str, count: int) -> No
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("services", [ONCE, AWAITED, JOB])
 def test_a_deploy_exits_with_the_code_of_a_failed_job_and_the_next_deploy_retries_it(services: str) -> None:
     operator = Operator(exit_code=42)
@@ -81,6 +83,7 @@ def test_a_deploy_exits_with_the_code_of_a_failed_job_and_the_next_deploy_retrie
     assert operator.deploy(services) == 0
 
 
+@pytest.mark.long
 def test_a_changed_job_runs_again_and_is_waited_for() -> None:
     operator = Operator()
     assert operator.deploy(ONCE) == 0
@@ -97,6 +100,7 @@ def test_a_restart_policy_alone_does_not_make_a_deploy_wait_for_an_exit() -> Non
     assert operator.displayed_states() == ["completed"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("services", [JOB, EVERYWHERE, JOB.replace("2", "3, placement: {max_replicas_per_node: 1}")])
 def test_jobs_stay_completed_while_each_host_dies_and_returns(services: str) -> None:
     operator = Operator()
@@ -115,6 +119,7 @@ def test_jobs_stay_completed_while_each_host_dies_and_returns(services: str) -> 
             assert operator.starts() <= before
 
 
+@pytest.mark.long
 def test_a_restart_cascades_to_dependents_with_restart_true() -> None:
     operator = Operator()
     services = """

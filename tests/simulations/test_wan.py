@@ -32,6 +32,7 @@ def test_distant_members_are_not_falsely_declared_dead_in_ten_minutes(seed: int)
             assert statuses <= {Status.ALIVE, Status.SUSPECT}
 
 
+@pytest.mark.long
 @seeds
 def test_distant_members_deploy_and_recover_from_a_host_failure(seed: int) -> None:
     cluster = settled(five_far_apart(seed), app(10))
@@ -52,6 +53,7 @@ def total(cluster: Cluster, counter: str) -> int:
     return sum(host.agent.swim.counters().get(counter, 0) for host in cluster.hosts if host.agent is not None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_s", [0.3, soak(0.12)])
 def test_the_defaults_suit_distant_members(round_trip_s: float) -> None:
     cluster = settled(cluster_of(5, 1, link=path_of(round_trip_s)), app(5))
@@ -64,6 +66,7 @@ def test_the_defaults_suit_distant_members(round_trip_s: float) -> None:
     assert cluster.run_until(lambda: runs(cluster, 5), 30.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, soak(2), soak(5)])
 def test_no_member_is_declared_dead_when_the_queues_of_a_slow_link_fill_up(count: int) -> None:
     """Each direction suddenly queues for up to a second, and loses packets that TCP must send again."""

@@ -755,6 +755,7 @@ def test_ctrl_c_stops_following_logs_silently(agent: AgentDouble, commands: Prep
     assert (process.returncode, output, stderr) == (130, "", "")
 
 
+@pytest.mark.long
 def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
@@ -770,6 +771,7 @@ def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
     assert stderr == f"interrupted; the deploy continues in the cluster; {check}\n"
 
 
+@pytest.mark.long
 def test_ctrl_c_before_the_deploy_response_reports_that_it_may_have_been_applied(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
@@ -830,6 +832,7 @@ def test_invalid_settings_prevent_the_agent_from_starting() -> None:
     assert "--log-level: invalid value 'loud': expected one of debug, info, warning, error" in result.stderr
 
 
+@pytest.mark.long
 def test_an_agent_rejects_a_state_directory_that_other_users_can_access(tmp_path: Path) -> None:
     tmp_path.chmod(0o1777)
     (tmp_path / "foreign-file").touch()
@@ -849,11 +852,13 @@ def loaded_by(code: str) -> set[str]:
     return set(result.stdout.split())
 
 
+@pytest.mark.long
 def test_no_command_imports_heavy_modules_before_it_runs() -> None:
     heavy = {"rich", "aiohttp", "asyncio", "pynng", "automerge", "yaml", "msgpack", "pydantic", "nacl"}
     assert not heavy & loaded_by("import gary.cli.app; dict(gary.cli.command_table.CommandTable())")
 
 
+@pytest.mark.long
 def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
     loaded = loaded_by("from gary.cli.app import app; app('--socket /absent version'.split(), standalone_mode=False)")
     assert {name for name in loaded if name.startswith(("gary.cli.commands.", "pydantic"))} == {
@@ -861,15 +866,18 @@ def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
     }
 
 
+@pytest.mark.long
 def test_the_most_used_commands_start_without_slow_parts_of_the_standard_library() -> None:
     modules = (MODULES[name] for name in ("version", "ps", "status", "nodes", "logs", "exec", "deploy"))
     assert not {"ssl", "email", "logging"} & loaded_by(f"import gary.cli.app, {', '.join(modules)}")
 
 
+@pytest.mark.long
 def test_reading_a_compose_file_and_listing_changes_do_not_import_rich() -> None:
     assert "rich" not in loaded_by("import gary.cli.compose_files, gary.cli.output.deploy_plan")
 
 
+@pytest.mark.long
 def test_a_deploy_without_builds_does_not_import_the_placement_code() -> None:
     assert "gary.core.deployments.scheduling.placement" not in loaded_by("import gary.cli.images.local_artifacts")
 
@@ -896,6 +904,7 @@ def test_the_table_has_every_command_that_a_module_registers() -> None:
     assert registered == MODULES.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("group", ["", "network", "notify", "secret"])
 def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_80_columns(group: str) -> None:
     root = typer.main.get_group(app)
@@ -908,6 +917,7 @@ def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_8
     assert sorted(row.split()[0] for row in rows) == sorted(name for name in commands if not commands[name].hidden)
 
 
+@pytest.mark.long
 def test_the_help_imports_no_command() -> None:
     loaded = loaded_by("from gary.cli.app import app; app(['--help'], standalone_mode=False)")
     assert "Everyday" in loaded
@@ -945,6 +955,7 @@ def test_a_progress_message_is_printed_only_for_a_slow_operation(monkeypatch: py
     assert printed == ["asking 10.0.0.2 …"]
 
 
+@pytest.mark.long
 def test_deploy_and_status_warn_once_about_hosts_without_private_networks(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:

@@ -36,6 +36,7 @@ def deployed(commands: PreparedCommands) -> list[Spec]:
     return [from_json(args["spec"]) for op, args in commands.given if op == "deploy" and not args["dry_run"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("directory", "flags", "variables"),
     [
@@ -77,6 +78,7 @@ def test_without_a_compose_file_deploy_lists_the_names_it_looked_for(
     assert "looked for compose.yaml, compose.yml" in result.stderr
 
 
+@pytest.mark.long
 def test_compose_project_name_does_not_duplicate_an_application_deployed_under_its_old_name(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:

@@ -102,12 +102,14 @@ def test_a_command_that_does_not_exist_is_detected(line: str) -> None:
     assert not _is_valid_command(line)
 
 
+@pytest.mark.long
 def test_every_command_that_a_message_quotes_is_valid() -> None:
     quoted = [(place, line) for place, text in _messages() for line in COMMAND.findall(text)]
     assert len(quoted) > 200
     assert [(place, line) for place, line in quoted if not _is_valid_command(line)] == []
 
 
+@pytest.mark.long
 def test_every_flag_that_a_message_names_exists() -> None:
     known = set().union(*_flags_by_command().values())
     other_programs = ("gary/data/rsync.py", "gary/network/engine_rules.py", "gary/transfer/snapshot_streams.py")
@@ -166,6 +168,7 @@ def test_an_unquoted_value_in_a_hint_is_detected(source: str) -> None:
     assert list(_unquoted_commands(ast.parse(f"hint = {source}")))
 
 
+@pytest.mark.long
 def test_values_enter_suggested_commands_only_through_shell_command() -> None:
     unquoted = [
         f"{file.relative_to(REPOSITORY)}:{line}: {command}"

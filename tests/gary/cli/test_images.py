@@ -218,6 +218,7 @@ def test_an_update_that_waits_for_its_image_is_not_stuck(content: str) -> None:
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 
 
+@pytest.mark.long
 def test_deploy_fails_if_a_converged_application_has_too_few_image_copies(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:

@@ -48,6 +48,7 @@ def test_without_a_terminal_the_deploy_goes_on_with_a_warning(
     assert (answer["moved_tags"], len(answer["warnings"])) == ([MOVED], 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flag", "keys", "code", "asked"),
     [

@@ -19,6 +19,7 @@ LONG = "the image cannot be pulled: pull access denied for ngix, repository does
 UPDATED = DEPLOYED | {"created": False}
 
 
+@pytest.mark.long
 def test_a_deploy_of_stateful_services_ends_with_one_line_for_each_outcome_of_a_lost_host(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
@@ -30,6 +31,7 @@ def test_a_deploy_of_stateful_services_ends_with_one_line_for_each_outcome_of_a_
     assert [line.partition(":")[0] for line in lines] == ["  a, b"] * len(HostLoss)
 
 
+@pytest.mark.long
 def test_a_deploy_warns_first_and_ends_with_the_addresses(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:

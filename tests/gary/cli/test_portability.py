@@ -10,6 +10,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from gary.cli.command_table import MODULES
 
 REPOSITORY = Path(__file__).parents[3]
@@ -76,6 +78,7 @@ def _linux_uses(nodes: list[ast.AST]) -> Iterator[str]:
     yield from filter(LINUX_ATTRIBUTES.fullmatch, names)
 
 
+@pytest.mark.long
 def test_no_code_of_a_client_command_names_a_module_attribute_or_path_of_linux() -> None:
     code = _client_code()
     commands = {f"gary.cli.commands.{file.stem}" for file in (REPOSITORY / "gary/cli/commands").glob("[a-z]*.py")}
@@ -83,6 +86,7 @@ def test_no_code_of_a_client_command_names_a_module_attribute_or_path_of_linux()
     assert [(module, use) for module, nodes in code.items() for use in _linux_uses(nodes) if use != ALLOWED] == []
 
 
+@pytest.mark.long
 def test_all_modules_of_the_client_commands_load_without_the_modules_and_attributes_of_linux() -> None:
     program = f"""
 import fcntl, importlib, os, re, select, signal, socket, sys, time

@@ -98,6 +98,7 @@ def test_join_and_nodes_warn_about_duplicate_node_names(agent: AgentDouble, comm
     assert "2 nodes are named 'debian'" in gary(agent, "nodes").stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "reply", "code"),
     [

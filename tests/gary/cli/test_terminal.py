@@ -84,6 +84,7 @@ def test_a_write_that_bypasses_the_terminal_module_is_detected(source: str) -> N
     assert list(writes(source))
 
 
+@pytest.mark.long
 def test_only_the_terminal_module_and_the_log_write_to_the_terminal() -> None:
     files = (file for package in ("gary", "simulations") for file in (REPOSITORY / package).rglob("*.py"))
     assert {str(file.relative_to(REPOSITORY)) for file in files if any(writes(file.read_text()))} == set(MAY_WRITE)

@@ -89,6 +89,7 @@ def check_every_key(directory: Path, seed: int, secrets_per_key: int) -> None:
     assert count > len(SUPPORTED) * secrets_per_key // 4, "too few messages were about the secret"
 
 
+@pytest.mark.long
 def test_no_message_about_any_key_has_a_part_of_a_value_from_an_env_file(tmp_path: Path) -> None:
     check_every_key(tmp_path, seed=1, secrets_per_key=2)
 

@@ -360,6 +360,7 @@ def test_input_that_is_not_a_compose_file_gives_one_clear_error(text: str | byte
     assert error.line == line
 
 
+@pytest.mark.long
 def test_an_alias_bomb_is_refused() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 12)]
@@ -367,6 +368,7 @@ def test_an_alias_bomb_is_refused() -> None:
     assert "too large" in error.reason
 
 
+@pytest.mark.long
 def test_a_merge_key_bomb_is_refused() -> None:
     lines = ["a0: &a0 {k: v}"]
     lines += [f"a{i}: &a{i} {{<<: [{', '.join([f'*a{i - 1}'] * 10)}]}}" for i in range(1, 12)]
@@ -422,6 +424,7 @@ def test_every_rejected_key_is_reported_by_name_with_a_hint(scope: str, key: str
     assert error.hint
 
 
+@pytest.mark.long
 def test_each_supported_service_key_is_validated() -> None:
     text = "services:\n web:\n  image: x\n  {key}: {{unknown: [x]}}"
     for key, rule in KEYS[SERVICE].items():

@@ -60,6 +60,7 @@ def _errors(document: object) -> list[str]:
     return []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wrong", ["?!", [["x"]], "${UNSET:?}"])
 def test_one_invalid_value_causes_at_most_one_error_at_any_key(wrong: object) -> None:
     assert not _errors(INTERLOCKED)

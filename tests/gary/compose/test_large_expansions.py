@@ -64,6 +64,7 @@ EXPANDING = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", EXPANDING)
 def test_input_that_multiplies_is_one_error_before_it_is_expanded(kind: str, tmp_path: Path) -> None:
     write(tmp_path, EXPANDING[kind])
@@ -74,6 +75,7 @@ def test_input_that_multiplies_is_one_error_before_it_is_expanded(kind: str, tmp
     assert error.line
 
 
+@pytest.mark.long
 def test_a_large_real_application_is_within_the_limits(tmp_path: Path) -> None:
     variables = "".join(f"# {'About it. ' * 20}\n\nVARIABLE_{n}=value-{n}\n" for n in range(200))
     base = "\n  base: {image: x, env_file: .env}\n  media: {image: x, ports: ['10000-14000:10000-14000/udp']}"

@@ -86,12 +86,14 @@ def test_one_peer_that_also_misses_the_node_is_enough_evidence() -> None:
     assert acts(member)
 
 
+@pytest.mark.long
 def test_one_observer_is_not_enough_while_peers_consider_the_node_alive() -> None:
     member = left_alone_with(PEER, OTHER)
     advance(member, 2 * SINGLE_OBSERVER_S, {PEER: False, OTHER: False})
     assert not acts(member)
 
 
+@pytest.mark.long
 def test_silent_peers_are_waited_for_and_an_unhealthy_member_waits_longer() -> None:
     member = left_alone_with(PEER, OTHER)
     advance(member, SINGLE_OBSERVER_S - 1.0, {})
@@ -120,6 +122,7 @@ def test_two_observers_known_from_gossip_need_no_confirmation() -> None:
     assert acts(member)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_well", [True, False])
 def test_the_own_observation_of_an_unhealthy_member_is_not_evidence(is_well: bool) -> None:
     member = left_alone_with(PEER, OTHER)

@@ -168,6 +168,7 @@ def test_results_that_are_ready_do_not_deepen_the_stack():
     assert host.tasks.start(work()).result() == sys.getrecursionlimit()
 
 
+@pytest.mark.long
 def test_collecting_a_crashed_agent_resumes_none_of_its_tasks(monkeypatch):
     resumed, errors = [], []
     monkeypatch.setattr(sys, "unraisablehook", errors.append)

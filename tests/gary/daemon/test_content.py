@@ -91,6 +91,7 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
+@pytest.mark.long
 async def test_a_revoked_ticket_is_refused_by_the_worker_process(tmp_path: Path) -> None:
     Host(tmp_path / "content").holding(DATA)
     async with node(tmp_path) as first, node(tmp_path / "2") as second:
@@ -120,6 +121,7 @@ async def test_a_tunnel_only_reaches_live_transfer_workers() -> None:
                     await asyncio.to_thread(open_tunnel, path, name, Ticket(port, "", ""))
 
 
+@pytest.mark.long
 async def test_tunnels_have_their_own_limit_and_do_not_use_up_the_apis_connections() -> None:
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer):
@@ -136,6 +138,7 @@ async def test_tunnels_have_their_own_limit_and_do_not_use_up_the_apis_connectio
                 await asyncio.to_thread(open_tunnel, path, "member", ticket)
 
 
+@pytest.mark.long
 async def test_a_killed_worker_fails_its_fetch_and_the_next_worker_resumes_and_exits_when_idle(tmp_path: Path) -> None:
     first, before = Host(tmp_path / "1"), children()
     request = Fetch(APP, BLOB, (first.source(BLOB),))
@@ -215,6 +218,7 @@ async def test_the_store_drops_a_loaded_image_if_it_is_public_or_disk_space_is_l
     assert len(host.files()) == (2 if stays else 0)
 
 
+@pytest.mark.long
 async def test_a_port_in_use_is_an_error_only_if_it_was_configured(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as neighbour:
         port = neighbour.getsockname()[1]

@@ -65,6 +65,7 @@ def program(*arguments: str, **more: Any) -> Service:
     return Service("web", runtime=RuntimeName.PROCESS, command=command, stop_grace_period_s=0.0, **more)
 
 
+@pytest.mark.long
 async def test_constraints_match_a_node_by_its_configured_name() -> None:
     async with daemon(name="node-2") as started:
         service = program("import signal; signal.pause()", constraints=(Constraint("node.hostname", True, "node-2"),))
@@ -80,6 +81,7 @@ async def test_an_unreachable_engine_is_reported_as_an_event() -> None:
         assert "cannot reach the docker runtime" in str(event["message"])
 
 
+@pytest.mark.long
 async def test_the_configured_network_and_range_are_used_and_dns_counters_become_metrics(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -95,6 +97,7 @@ async def test_the_configured_network_and_range_are_used_and_dns_counters_become
 LISTENER = "import signal, socket, sys; it = socket.create_server(('127.0.0.1', int(sys.argv[1]))); signal.pause()"
 
 
+@pytest.mark.long
 async def test_a_process_can_be_updated_to_a_port_it_holds_but_not_to_one_that_another_program_holds() -> None:
     async with daemon() as started:
         own_port, foreign_port = free_ports(2)
@@ -110,6 +113,7 @@ async def test_a_process_can_be_updated_to_a_port_it_holds_but_not_to_one_that_a
             await slot_after(started, web(own_port), lambda slot: slot["current"] and slot["state"] == "healthy")
 
 
+@pytest.mark.long
 async def test_an_exception_after_one_write_does_not_stop_later_writes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -130,6 +134,7 @@ async def test_an_exception_after_one_write_does_not_stop_later_writes(
         unanswered.cancel()
 
 
+@pytest.mark.long
 async def test_the_answer_to_a_thaw_does_not_wait_behind_other_inputs(monkeypatch: pytest.MonkeyPatch) -> None:
     async with daemon() as started:
         answered: list[int] = []
@@ -139,6 +144,7 @@ async def test_the_answer_to_a_thaw_does_not_wait_behind_other_inputs(monkeypatc
         assert [number for number in answered if number < 0] == [-2]
 
 
+@pytest.mark.long
 async def test_the_events_of_a_removed_application_leave_the_disk() -> None:
     async with daemon() as started, asyncio.timeout(20):
         events = started._config.state_dir / "events.jsonl"
@@ -149,6 +155,7 @@ async def test_the_events_of_a_removed_application_leave_the_disk() -> None:
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.long
 async def test_freed_memory_is_returned_to_the_system(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gary.daemon.daemon.TRIM_INTERVAL_S", 0.01)
     async with daemon(), asyncio.timeout(10):

@@ -35,6 +35,7 @@ def log(tmp_path):
         yield Log(tmp_path / "events.jsonl", disk)
 
 
+@pytest.mark.long
 def test_the_last_events_are_read_again_and_the_file_stays_bounded_and_private(log):
     log.add(*(Event(float(number), "node", "x") for number in range(int(2.5 * EVENTS_MAX))), LOSS)
     assert log.file.read() == list(log.past)

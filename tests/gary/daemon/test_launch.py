@@ -35,6 +35,7 @@ def _run_in_agent_process(code: str, **variables: str) -> str:
     return result.stdout.strip()
 
 
+@pytest.mark.long
 def test_metrics_can_be_scraped_from_a_loaded_agent() -> None:
     code = (
         "from gary.api.metrics import Metrics; metrics = Metrics(); "
@@ -44,12 +45,14 @@ def test_metrics_can_be_scraped_from_a_loaded_agent() -> None:
     assert _run_in_agent_process(code) == "['gary_api_requests_total 3.0']"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("given", [{}, {"FROZENLIST_NO_EXTENSIONS": ""}])
 def test_child_processes_of_the_agent_inherit_the_original_environment(given: dict[str, str]) -> None:
     code = "import os; print(os.environ.get('FROZENLIST_NO_EXTENSIONS', 'unset'))"
     assert _run_in_agent_process(code, **given) == (given.get("FROZENLIST_NO_EXTENSIONS", "unset"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("has_links", "parsed"), [(True, 0), (False, 1)])
 def test_an_extension_can_verify_servers_although_no_ca_is_parsed_in_advance(tmp_path, has_links, parsed):
     bundle, key = tmp_path / "ca-certificates.crt", tmp_path / "key"
@@ -93,6 +96,7 @@ def test_an_invalid_configuration_argument_exits_with_a_hint() -> None:
     assert "start the agent with 'gary agent'" in result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setting", [{"runtimes": ("nomad",)}, {"transport": "pigeons"}])
 def test_an_agent_reports_a_runtime_or_transport_that_is_not_installed(tmp_path: Path, setting: dict[str, Any]) -> None:
     config = AgentConfig(tmp_path, **setting)

@@ -25,6 +25,7 @@ def filled(directory: Path, count: int) -> Path:
     return directory
 
 
+@pytest.mark.long
 def test_the_size_limit_alone_decides_how_many_entries_a_tree_may_have(tmp_path: Path) -> None:
     data = filled(tmp_path / "data", content_hashes.FREE_ENTRIES + 1)
     assert content_hash_of(data).startswith(TREE)

@@ -113,6 +113,7 @@ def test_a_bad_archive_leaves_nothing_anywhere(node: Node, entries: tuple[Entry,
     assert not list(node.data.parent.iterdir())
 
 
+@pytest.mark.long
 def test_a_large_file_takes_little_memory(node: Node) -> None:
     blob = node.stored(packed(entry(".", bytes(20_000_000))))
     tracemalloc.start()

@@ -197,6 +197,7 @@ async def test_own_names_and_large_answers_arrive_over_both_protocols(bench: Ben
     assert await bench.ask("large.example", client, is_tcp=is_tcp) == (RCODE.NOERROR, [GOOD, *["x" * 250] * 12])
 
 
+@pytest.mark.long
 async def test_a_client_has_as_many_queries_in_flight_as_under_docker_and_blocks_no_other(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:

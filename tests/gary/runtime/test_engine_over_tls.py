@@ -69,6 +69,7 @@ async def test_the_transfer_worker_accepts_a_ca_without_key_usage(url: str) -> N
     assert b"20.10.24" in await asyncio.to_thread(query_as_transfer_worker, url)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wrong", ["ca", "name"])
 async def test_an_engine_with_another_ca_or_name_is_refused(url: str, tmp_path: Path, wrong: str) -> None:
     if wrong == "ca":

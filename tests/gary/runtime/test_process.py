@@ -81,6 +81,7 @@ async def _first_output(runtime: ContainerRuntime, container: Container) -> byte
         return (await anext(log)).data
 
 
+@pytest.mark.long
 async def test_concurrent_starts_yield_to_the_event_loop(bench: Bench) -> None:
     runtime, turns = bench.open(), 0
     starts = asyncio.gather(*(runtime.start(bench.request(index=index)) for index in range(10)))
@@ -205,6 +206,7 @@ async def test_a_full_disk_is_reported_as_an_unavailable_engine(bench: Bench, tm
     assert [container.id for container in await runtime.containers(bench.node)] == [started.id]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b"{}", b"\xff\xfe", b'{"format": 99}', b"[" * 10_000])
 @pytest.mark.parametrize("file", ["record.json", "process.json"])
 async def test_an_unreadable_record_is_set_aside_and_other_containers_are_kept(
@@ -267,6 +269,7 @@ async def test_listing_container_ids_changes_nothing_on_disk(bench: Bench, tmp_p
     assert process_records.ids(tmp_path / "nothing") == []
 
 
+@pytest.mark.long
 async def test_a_clock_that_was_set_back_does_not_delay_a_stop(bench: Bench, tmp_path: Path) -> None:
     first = bench.open()
     started = await first.start(bench.request(bench.shell("exec env -i sleep 600")))

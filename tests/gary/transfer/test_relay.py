@@ -42,6 +42,7 @@ def relaying(threads: ThreadPoolExecutor, peer: socket.socket, program: socket.s
     return threads.submit(Relay(Connection(peer), program, lambda sent, received: None).run)
 
 
+@pytest.mark.long
 def test_programs_that_write_and_do_not_read_for_long_lose_nothing(threads: ThreadPoolExecutor, pair: Pair) -> None:
     wire, programs = pair(), (pair(), pair())
     data = random.Random(1).randbytes(WINDOW_BYTES + 5 * 10**6)

@@ -54,6 +54,7 @@ def send(source: Source, content: Content, stream: io.BytesIO) -> int:
     return sent[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names_layers", [False, True])
 def test_images_are_transferred_between_engines_and_no_layer_is_sent_twice(host: Hosts, names_layers: bool) -> None:
     first, second = host(), host()
@@ -105,6 +106,7 @@ def test_an_empty_blob_is_transferred(host: Hosts) -> None:
     assert second.store.is_complete(APP, empty)
 
 
+@pytest.mark.long
 def test_a_layer_is_relayed_and_loaded_while_it_arrives_and_resumes_from_the_next_source(
     host: Hosts, pool: ThreadPoolExecutor
 ) -> None:
@@ -195,6 +197,7 @@ def test_concurrent_fetches_share_a_layer_even_between_deployments(host: Hosts, 
     assert second.store.path(APP, BASE_DIGEST).samefile(second.store.path(OTHER, BASE_DIGEST))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 2, 3])
 def test_downloads_that_wait_for_each_other_fall_back_to_a_complete_source(
     host: Hosts, pool: ThreadPoolExecutor, size: int
@@ -271,6 +274,7 @@ def test_a_bad_request_is_refused_with_a_reason(host: Hosts, message: dict[str, 
             connection.receive_message()
 
 
+@pytest.mark.long
 def test_connections_are_bounded_and_unauthenticated_ones_are_evicted(host: Hosts) -> None:
     source = host().source(BLOB)
     with ExitStack() as stack:

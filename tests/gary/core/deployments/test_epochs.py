@@ -148,6 +148,7 @@ def test_a_new_epoch_changes_no_relevant_state_on_any_member() -> None:
     assert assignments(copies[0].state, view()) == assignments(before, view())
 
 
+@pytest.mark.long
 def test_the_history_is_dropped() -> None:
     one, *others = deployment(A, B, C)
     for number in range(300):
@@ -399,6 +400,7 @@ def test_a_node_that_left_and_was_restored_from_a_backup_does_not_copy_facts_abo
     assert copies[0].state.members[B].role is Role.MEMBER
 
 
+@pytest.mark.long
 def test_only_the_most_recently_departed_nodes_are_remembered() -> None:
     copies = deployment(A, B)
     strangers = [f"{number:032x}" for number in range(1000, 1000 + GONE_MAX + 40)]

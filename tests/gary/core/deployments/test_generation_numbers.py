@@ -3,6 +3,7 @@
 import random
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -21,6 +22,7 @@ def deploy(copy, clock):
     return generation
 
 
+@pytest.mark.long
 def test_old_generations_are_dropped_but_a_returning_member_and_a_long_running_slot_keep_their_numbers():
     rng, copies = random.Random(1), [Copy(node) for node in (A, B, C)]
     *present, away = copies

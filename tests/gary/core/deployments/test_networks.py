@@ -92,6 +92,7 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
         assert set(staying[0].state.allocation.subnets(network)) <= {host.node for host in staying}
 
 
+@pytest.mark.long
 def test_twenty_members_that_join_at_once_get_distinct_addresses() -> None:
     hosts = application(MANY, service(replicas=20))
     hosts[0].claim(MANY)
@@ -113,6 +114,7 @@ def test_one_member_runs_sixty_containers() -> None:
     assert host.claim([A]) == Claims()
 
 
+@pytest.mark.long
 def test_the_last_surviving_host_gets_addresses_for_all_containers() -> None:
     hosts = application(MANY, service(replicas=280))
     for number, host in enumerate(hosts):
@@ -301,6 +303,7 @@ def test_subnets_of_forgotten_members_are_reused_when_none_are_free() -> None:
 # Virtual addresses of services
 
 
+@pytest.mark.long
 def test_the_address_of_a_service_never_changes_whatever_else_is_deployed() -> None:
     (host,) = application([A], service("db"))
     host.keep("db/1")

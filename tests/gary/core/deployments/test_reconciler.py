@@ -279,6 +279,7 @@ def test_a_container_with_a_check_is_healthy_when_the_check_passes() -> None:
     assert simulation.stated.reason == ""
 
 
+@pytest.mark.long
 def test_an_unhealthy_container_is_restarted_with_backoff_and_yields_after_three_failures() -> None:
     simulation = SlotSimulation(checked=True, unhealthy_after_s=30.0).run(24 * 3600)
     assert simulation.stops == simulation.starts[1:]
@@ -324,6 +325,7 @@ def test_a_container_that_recovers_before_its_restart_is_due_is_left_alone() -> 
     assert operations(want, frozenset(), by_slot([healthy]), {SLOT: again}, frozenset(), 61.0) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runs_for_s", [0.001, 0.5])
 def test_a_container_that_exits_at_once_backs_off_and_causes_few_writes(runs_for_s: float) -> None:
     simulation = SlotSimulation(runs_for_s=runs_for_s).run(24 * 3600)
@@ -341,6 +343,7 @@ def test_a_container_that_exits_at_once_backs_off_and_causes_few_writes(runs_for
     assert set(gaps[9:]) == {300}
 
 
+@pytest.mark.long
 def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason() -> None:
     simulation = SlotSimulation(refuses=True).run(24 * 3600)
     assert len(simulation.written) <= 3

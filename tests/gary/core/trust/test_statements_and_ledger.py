@@ -132,6 +132,7 @@ def test_a_statement_from_a_later_version_must_be_small_and_signed_by_a_root() -
             hear(built, raw)
 
 
+@pytest.mark.long
 def test_a_full_ledger_rejects_further_statements() -> None:
     built = ledger(*(signed_by_later_version(["of the future", number]) for number in range(STATEMENTS_MAX)))
     with pytest.raises(BadStatement, match="full"):
