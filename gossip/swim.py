@@ -343,7 +343,7 @@ class Swim:
 
     def advertise(self, advertisement: Advertisement, now: float) -> list[Effect]:
         """Publish ``advertisement`` as this node's metadata, replacing the previous one. An equal value changes
-        nothing.
+        nothing, unless it is the first since a restart.
 
         Raises ``AdvertisementTooLarge``, in which case the previous advertisement stays.
         """
@@ -354,7 +354,9 @@ class Swim:
         )
         if size_bytes > self._config.advertisement_bytes_max or not names_fit:
             raise AdvertisementTooLarge(size_bytes, self._config.advertisement_bytes_max)
-        if self.advertisement(self.node) != advertisement:
+        # A peer may have returned an equal one from before a restart. Only the epoch shows that it is still current.
+        held = self.publication(self.node)
+        if held is None or held.advertisement != advertisement or held.version.epoch < self.incarnation.epoch:
             self._view.publish(advertisement)
         return self._finish()
 

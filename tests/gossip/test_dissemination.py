@@ -211,6 +211,15 @@ def test_the_same_advertisement_again_is_no_change() -> None:
     assert solo.armed(TimerKind.GOSSIP) == []
 
 
+def test_a_restarted_node_publishes_an_unchanged_advertisement_under_its_new_epoch() -> None:
+    solo, same = Solo(knows=[2]), Advertisement(("app",), b"body")
+    epoch = solo.swim.incarnation.epoch
+    solo.hears(2, Publication(solo.swim.node, Incarnation(epoch - 1, 3), same))
+    solo.perform(solo.swim.advertise(same, solo.now))
+    solo.passes(0.2)
+    assert epoch in [p.version.epoch for p in solo.sent_to(2, Publication) if p.node == solo.swim.node]
+
+
 def test_after_a_restart_own_advertisements_supersede_those_of_the_past() -> None:
     solo = Solo(knows=[2])
     solo.perform(solo.swim.advertise(Advertisement((), b"now"), solo.now))
