@@ -145,6 +145,7 @@ class DataLoss(Checker):
             return  # The old location may continue until it learns of the move.
         elif not self._could_know(host, request, slot, home):
             home.rivals.add(place)
+            self._writers.setdefault(place, set()).add(service_of(slot))
             return
         elif place not in home.rivals:
             self._report_missing_data(host, request, slot, home)

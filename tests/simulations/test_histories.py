@@ -159,6 +159,15 @@ def test_a_restart_on_a_second_data_copy_does_not_make_it_the_home() -> None:
     assert fake_hosts.start("db/1", 2) == "n2 started db/1 without the data that it wrote to shop_data on n0"
 
 
+def test_a_reader_may_start_only_beside_one_of_two_data_copies() -> None:
+    fake_hosts = Engines()
+    fake_hosts.request_start("db/1", 1)
+    assert not fake_hosts.start("db/1", 0)
+    assert not fake_hosts.start("db/1", 1), "the host could not know of the first copy"
+    assert not fake_hosts.start("backup/1", 1, READS)
+    assert fake_hosts.start("backup/1", 2, READS)
+
+
 def test_caches_and_host_local_mounts_may_start_anywhere() -> None:
     fake_hosts = Engines()
     for host in range(3):
