@@ -133,9 +133,14 @@ def test_every_page_can_be_reached_from_the_readme() -> None:
     assert reached == set(PAGES)
 
 
+@cache
+def _root_command() -> Any:
+    return get_command(app)
+
+
 @page
 def test_every_command_that_a_page_shows_parses(path: Path) -> None:
-    root: Any = get_command(app)
+    root = _root_command()
     wrong = []
     for line in dict.fromkeys(_commands(path.read_text(encoding="utf-8"))):
         words = shlex.split(line.partition(" > ")[0], comments=True)[1:]
@@ -276,6 +281,7 @@ def _metrics_in_the_reference() -> set[str]:
     return set(re.findall(r"`(gary_[a-z0-9_]+)`", text))
 
 
+@pytest.mark.long
 def test_metrics_in_the_reference_are_counted_somewhere() -> None:
     sources = {
         "gossip": ("gossip/*.py",),

@@ -1,11 +1,14 @@
 """Every built-in transport passes the contract tests."""
 
+import pytest
+
 from gossip.memory import MemoryNetwork
 from gossip.nng import NngTransport
 from gossip.testing import SecureTransportContract, TransportContract
 from gossip.transport import Transport, TransportConfig
 
 
+@pytest.mark.long
 class TestNng(TransportContract):
     bids_farewell = True
 

@@ -44,6 +44,7 @@ def test_a_removed_url_is_erased_also_from_a_node_that_was_down_and_reaches_no_n
     assert len({host.agent.standing.ledger.digest for host in cluster.hosts}) == 1
 
 
+@pytest.mark.long
 def test_a_url_that_was_removed_earlier_is_erased_when_the_upgrade_is_finished():
     cluster = cluster_of(3, 1, upgraded_from="0.15.0")
     first = cluster.hosts[0]

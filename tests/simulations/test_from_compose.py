@@ -428,6 +428,7 @@ def test_a_host_that_declines_foreign_resources_reports_no_container():
     assert f"{project.host.name} (it declines foreign-resources) could not be asked" in said
 
 
+@pytest.mark.long
 def test_a_take_over_needs_all_nodes_to_be_upgraded():
     cluster = cluster_of(3, 1, upgraded_from="0.14.0")
     replace_with_release(cluster, cluster.hosts[1], "0.14.0")

@@ -96,6 +96,7 @@ def test_a_member_with_an_older_release_is_reported_and_sends_no_unfiltered_line
         assert {row["node_name"]: row["unavailable"] for row in rows} == reasons
 
 
+@pytest.mark.long
 def test_a_filter_that_reaches_only_older_members_through_a_relay_is_an_error() -> None:
     cluster = cluster_of(2, seed=1, upgraded_from=OLD)
     outsider, old = cluster.hosts

@@ -53,6 +53,7 @@ def _assert_nothing_is_left_in(scratch: Path) -> None:
     assert _processes_with(str(scratch)) == []
 
 
+@pytest.mark.long
 def test_the_demo_shows_a_failover_and_leaves_nothing_behind(scratch: Path) -> None:
     with _demo(scratch) as demo:
         output, stderr = demo.communicate(timeout=120)
