@@ -136,9 +136,8 @@ async def test_the_issuer_process_handles_concurrent_requests_reports_errors_and
             await issuer.ask(Certify("", "", b"", NODE))
         [child] = children() - before
         os.kill(child, signal.SIGKILL)
-        while child in children():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.01)
-        await asyncio.sleep(0.01)  # The event loop notices the exit slightly later.
+        assert issuer._child is not None
+        await issuer._child.wait()
         assert isinstance(await issuer.ask(MakeKeys(NUMBER)), Keys)
     finally:
         await issuer.close()
