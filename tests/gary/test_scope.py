@@ -224,6 +224,7 @@ def test_a_member_that_left_but_stayed_on_alone_is_a_member_again_after_the_part
     assert members[A].document.state.effective == later_spec
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_forgotten", [False, True])
 @pytest.mark.parametrize("is_same_operator", [True, False])
 def test_a_new_deploy_by_a_former_member_merges_only_if_the_operator_is_the_same(

@@ -192,6 +192,7 @@ def test_a_peer_that_gossips_a_refuted_claim_is_sent_the_refutation() -> None:
     assert solo.swim.counters()["told_refuted"] == 2
 
 
+@pytest.mark.long
 def test_refutations_are_sent_at_a_bounded_rate_and_in_frames_of_bounded_size() -> None:
     solo = Solo(knows=range(2, 200))
     solo.answering = tuple(range(2, 200))

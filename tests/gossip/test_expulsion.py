@@ -277,6 +277,7 @@ def test_changes_made_during_a_partly_known_expulsion_reach_all_afterwards() -> 
     assert all(host.swim.directory.names() == ("app",) for host in hosts[:4])
 
 
+@pytest.mark.long
 def test_both_sides_of_a_partition_expel_one_of_the_other_and_afterwards_both_are_out() -> None:
     network, hosts = settled_cluster(6)
     one, other = hosts[:3], hosts[3:]

@@ -188,6 +188,7 @@ def test_nodes_that_crashed_together_find_each_other_in_any_start_order() -> Non
     network.wait(lambda: network.see_each_other(again), 15.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("starts_again", [False, True])
 @pytest.mark.parametrize("moved", [0, 3])
 def test_nodes_that_crashed_together_merge_again_after_forming_separate_groups(starts_again: bool, moved: int) -> None:
@@ -285,6 +286,7 @@ def test_a_restarted_node_redials_forgotten_peers_rarely_and_for_a_limited_time(
     assert Peer(node_id(4), address_of(4)) not in solo.swim.peers()
 
 
+@pytest.mark.long
 def test_a_node_that_got_the_address_of_a_dead_one_does_not_dial_itself() -> None:
     solo = Solo()
     former = Member(node_id(2), solo.swim.address, Incarnation(1, 0), Status.DEAD)

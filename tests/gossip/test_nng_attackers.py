@@ -115,6 +115,7 @@ async def attempt(node: Node, context: ssl.SSLContext) -> None:
         await asyncio.wait_for(reader.readexactly(1_000), TIMEOUT_S)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shown", ["nothing", "a certificate of its own making"])
 async def test_a_peer_without_a_certificate_from_the_root_is_refused_in_the_handshake(
     authority: Authority, shown: str, tmp_path: Path
@@ -150,6 +151,7 @@ async def test_frames_before_the_hello_are_counted_and_go_nowhere(authority: Aut
         assert {received.sender for received in alice.heard.frames} == {BOB}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("claimed", [BOB, ALICE, GUEST + EVE])
 async def test_impersonation_is_counted_and_disconnects(authority: Authority, eve: Intruder, claimed: str) -> None:
     async with alice_and_bob(authority) as (alice, _):

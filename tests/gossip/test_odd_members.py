@@ -13,6 +13,7 @@ def no_member_was_declared_dead(network: Network, hosts: list[Agent]) -> bool:
     return all(network.died_at(one, other) is None for one in hosts for other in hosts)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("jump_s", [10.0, 3600.0, 30 * 24 * 3600.0])
 def test_a_clock_that_jumps_ahead_causes_no_false_deaths(jump_s: float) -> None:
     network, hosts = settled_cluster(1, 6)
@@ -27,6 +28,7 @@ def test_a_clock_that_jumps_ahead_causes_no_false_deaths(jump_s: float) -> None:
     network.wait(lambda: hold_dead(staying[:-1], [hosts[5]]), 8.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rate", [0.8, 1.25])
 def test_a_member_whose_clock_runs_at_another_rate_is_a_member_like_others(rate: float) -> None:
     network, hosts = settled_cluster(2, 6)

@@ -8,7 +8,6 @@ from gossip.testing import SecureTransportContract, TransportContract
 from gossip.transport import Transport, TransportConfig
 
 
-@pytest.mark.long
 class TestNng(TransportContract):
     bids_farewell = True
 
@@ -16,6 +15,7 @@ class TestNng(TransportContract):
         return NngTransport(config)
 
 
+@pytest.mark.long
 class TestNngWithCertificates(SecureTransportContract):
     bids_farewell = True
 

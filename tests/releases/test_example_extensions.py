@@ -105,6 +105,7 @@ class RuntimeOfARelease:
         await bench.clean()
 
 
+@pytest.mark.long
 class TestRuntime(RuntimeOfARelease, RuntimeContract, ImageContract):
     @pytest.fixture(params=releases())
     def memory(self, request: pytest.FixtureRequest) -> ModuleType:
@@ -117,6 +118,7 @@ class TestRuntimeThatSeesPrograms(RuntimeOfARelease, ProgramContract):
         return recorded.extension(request.param, "gary/runtime/memory.py")
 
 
+@pytest.mark.long
 class TestTransport(TransportContract):
     @pytest.fixture(autouse=True, params=releases())
     def _network(self, request: pytest.FixtureRequest) -> None:

@@ -136,6 +136,7 @@ def test_a_removal_on_one_side_supersedes_scales_on_the_other_and_emits_an_event
     assert cluster.command(three[1], "status", {"app": "shop"}).error is not None
 
 
+@pytest.mark.long
 @seeds
 def test_the_later_of_two_concurrent_scales_wins_and_the_other_node_emits_an_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))

@@ -372,6 +372,7 @@ def test_deploy_prints_the_changes_and_waits_until_the_application_converges(
     assert spec["name"] == "shop"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--dry-run", "--detach"])
 def test_a_dry_run_and_a_detached_deploy_do_not_wait(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path, flag: str
@@ -744,6 +745,7 @@ def _spawn(*arguments: str, **environment: str) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.long
 def test_ctrl_c_stops_following_logs_silently(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"logs": [{"slot": "web/1", "line": "one"}]}
     commands.endless = frozenset({"logs"})
@@ -799,6 +801,7 @@ def test_ctrl_c_during_imports_exits_silently() -> None:
     assert (result.returncode, result.stdout, result.stderr) == (-signal.SIGINT, "", "")
 
 
+@pytest.mark.long
 def test_a_closed_output_pipe_ends_the_command_silently(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"logs": [{"slot": "web/1", "line": "x" * 1000}] * 500}
     with _spawn("logs", "shop", GARY_SOCKET=str(agent.socket_path)) as process:

@@ -125,6 +125,7 @@ def test_any_command_gives_at_most_one_warning(image: str, words: list[str]) -> 
     assert "\n" not in warnings(f"image: {image}, command: {command}, volumes: ['./:/data']")
 
 
+@pytest.mark.long
 def test_the_plan_and_its_json_have_the_warning(agent: AgentDouble, commands: PreparedCommands, tmp_path: Path) -> None:
     commands.answers = {"deploy": DEPLOYED}
     (tmp_path / "app.yaml").write_text(f"name: shop\nservices: {{db: {{{REDIS}}}}}\nvolumes: {{data: {{}}}}")

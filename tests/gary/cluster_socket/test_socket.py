@@ -224,6 +224,7 @@ def test_a_server_that_hangs_is_replaced_and_its_successor_gets_the_last_listing
     assert (host.serve(None), host.names()) == (identity, ["/shop-web-1"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remove", [lambda key: (key / "docker.sock").unlink(), shutil.rmtree])
 def test_a_removed_socket_is_created_again_with_a_new_identity(host, remove):
     identity = host.serve(listing(web("1")))

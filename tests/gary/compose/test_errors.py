@@ -381,6 +381,7 @@ def test_a_file_that_is_too_large_once_variables_are_replaced_is_refused() -> No
         load(HERE, {"BIG": "x" * 100_000}, text=text)
 
 
+@pytest.mark.long
 def test_limits_checked_on_the_finished_spec_are_reported_at_the_service() -> None:
     variables = "".join(f"\n      V{i}: x" for i in range(5000))
     (error,) = errors_of(f"services:\n  web:\n    image: x\n    environment:{variables}")

@@ -80,6 +80,7 @@ def acts(member: Member) -> bool:
     return called or len(member.deployment.state.promises_of(ME)) > 1
 
 
+@pytest.mark.long
 def test_one_peer_that_also_misses_the_node_is_enough_evidence() -> None:
     member = left_alone_with(PEER, OTHER)
     advance(member, 12.0, {PEER: True})
@@ -107,6 +108,7 @@ def test_silent_peers_are_waited_for_and_an_unhealthy_member_waits_longer() -> N
     assert not acts(member)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_well", [True, False])
 def test_a_member_without_live_peers_acts_on_its_own_observation(is_well: bool) -> None:
     member = left_alone_with()

@@ -57,6 +57,7 @@ def test_the_published_policy_has_the_sockets_of_dockerds_containerd_and_of_podm
     assert policy.objection(HostUse(paths=(f"{root}/db",))) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["containerd.sock", "containerd.sock.ttrpc", "podman.sock", "buildkitd.sock"])
 def test_a_socket_that_appears_later_is_refused_by_any_path_that_leads_to_it(root: Path, name: str) -> None:
     policy, path = without_sockets(root), root / "exec/inner" / name

@@ -438,6 +438,7 @@ print(storage.load().records[Table.NODE])
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "before",
     ["", "UPDATE record SET value = x'00'", "ALTER TABLE record DROP COLUMN checked; PRAGMA user_version = 1"],
@@ -466,6 +467,7 @@ while True:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lines", [1, 20, 150])
 def test_a_writer_killed_at_any_instant_keeps_every_confirmed_write(tmp_path: Path, lines: int) -> None:
     with subprocess.Popen(

@@ -105,6 +105,7 @@ def open_layer(_diff_id: str) -> tuple[int, Iterable[bytes]]:
     return sum(map(len, LAYER)), [b"", *LAYER]
 
 
+@pytest.mark.long
 def test_an_upload_arrives_complete(docker: FakeDocker) -> None:
     Engine(docker.url).load(IMAGE, CONFIGURATION, open_layer)
     assert docker.uploads == [b"".join(archive(own_name(IMAGE), CONFIGURATION, open_layer))]
@@ -126,12 +127,14 @@ def test_an_error_of_the_request_body_is_not_blamed_on_the_engine(docker: FakeDo
     assert not docker.uploads
 
 
+@pytest.mark.long
 def test_a_stalled_export_times_out(docker: FakeDocker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine_module, "ARCHIVE_TIMEOUT_S", 0.2)
     with pytest.raises(EngineError, match="timed out"), Engine(docker.url).export(IMAGE) as stream:
         stream.read(100)
 
 
+@pytest.mark.long
 def test_an_export_is_streamed_and_can_be_interrupted(docker: FakeDocker) -> None:
     engine = Engine(docker.url)
     with engine.export(IMAGE) as stream:

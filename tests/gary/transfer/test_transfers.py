@@ -150,6 +150,7 @@ def test_a_corrupt_layer_is_reported_not_loaded_and_deleted_at_its_source(host: 
     assert not bad.store.has(APP, BASE_DIGEST)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("digest", [BASE_DIGEST, WEB.id], ids=["layer", "configuration"])
 def test_a_blob_that_is_corrupt_locally_and_at_one_source_comes_from_another(host: Hosts, digest: str) -> None:
     bad, good, own = (host().holding(*WEB.blobs.values()) for _ in range(3))
@@ -297,6 +298,7 @@ def test_the_port_closes_when_the_last_ticket_expires_for_good(host: Hosts) -> N
         host().fetch(BLOB, replace(new, ticket=replace(new.ticket, secret=old.ticket.secret)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names_layers", [False, True])
 def test_an_upload_sends_only_what_is_missing(host: Hosts, names_layers: bool) -> None:
     member = host()

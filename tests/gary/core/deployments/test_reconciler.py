@@ -351,6 +351,7 @@ def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason(
     assert len(simulation.starts) < 24 * 12 + 15
 
 
+@pytest.mark.long
 @given(st.floats(0.0, 400.0), st.booleans(), st.sampled_from([0, 1, None]))
 def test_a_container_that_keeps_exiting_causes_few_writes(
     runs_for_s: float, checked: bool, exit_code: int | None
@@ -415,6 +416,7 @@ def test_restart_policies_stop_restarting_as_configured(
     assert simulation.stated.state is state
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("window_s", "runs_for_s", "gives_up"),
     [(60.0, 600.0, False), (60.0, 60.0, False), (60.0, 59.0, True), (2.0, 3.0, False), (0.0, 600.0, True)],
