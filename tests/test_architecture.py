@@ -59,11 +59,20 @@ TOP_LEVEL = {
 
 
 @functools.cache
+def _import_statements(file: Path) -> list[ast.Import | ast.ImportFrom]:
+    """Return the imports anywhere in ``file``. Expressions contain none, and skipping them saves most of the time."""
+    nodes: list[ast.AST] = [ast.parse(file.read_text())]
+    for node in nodes:
+        nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
+    return [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+
+
+@functools.cache
 def _imports(file: Path) -> frozenset[str]:
     """Return every module that ``file`` imports anywhere, with relative imports made absolute."""
     package = file.relative_to(REPOSITORY).parent.parts
     found: set[str] = set()
-    for node in ast.walk(ast.parse(file.read_text())):
+    for node in _import_statements(file):
         if isinstance(node, ast.Import):
             found.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -129,7 +138,7 @@ SEE_THE_NODE = {"agent.py", "gossip.py", "inbox.py", "full_disk_start.py", "host
 def _modules_named(file: Path) -> set[str]:
     """Return our own modules that ``file`` imports anywhere, also inside functions or under ``TYPE_CHECKING``."""
     named = set()
-    for node in ast.walk(ast.parse(file.read_text())):
+    for node in _import_statements(file):
         if isinstance(node, ast.Import):
             named |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
@@ -143,6 +152,7 @@ def _module_name(path: Path) -> str:
     return ".".join(path.relative_to(REPOSITORY).with_suffix("").parts).removesuffix(".__init__")
 
 
+@functools.cache
 def _place(module: str) -> Path | None:
     path = REPOSITORY / module.replace(".", "/")
     return next((file for file in (path.with_suffix(".py"), path / "__init__.py") if file.exists()), None)
@@ -229,6 +239,7 @@ def _data_records_in(source: str) -> set[str]:
     return {each for each in used if {each, each.partition(".")[2]} & DATA_RECORDS}
 
 
+@pytest.mark.long
 def test_only_one_package_reads_and_writes_the_records_of_where_data_is() -> None:
     owners = {REPOSITORY / "gary/core/deployments" / name for name in ("data", "documents")}
     found = {file: _data_records_in(file.read_text()) for file in _sources("gary") if file.parent not in owners}
@@ -240,6 +251,7 @@ def test_a_second_reader_or_writer_of_the_data_records_is_noticed(code: str) -> 
     assert _data_records_in(code)
 
 
+@pytest.mark.long
 def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
