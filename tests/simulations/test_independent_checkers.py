@@ -34,7 +34,7 @@ DATA_MODULES = {
 }
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
-    *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot"),
+    *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot", "short_id"),
 }
 """The only functions of the product that checkers may import. They convert data or build names."""
 REPORTS = {"verdict"}
