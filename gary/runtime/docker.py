@@ -129,7 +129,7 @@ class DockerRuntime:
         self._connection = Connection(url, self._set_version)
         self._request = partial(self._connection.query, limit_s=START_S_MAX)
         self._details: dict[str, api.Detail] = {}
-        self._pulls = Pulls(self._connection, pull_silence_s_max)
+        self._pulls = Pulls(self._connection, pull_silence_s_max, lambda: self.data_root)
         self._log_rotation = LogRotation(self._connection, lambda id: _remember(self._own_events, id, "destroy"))
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Callable
 from typing import Final
 
+from gary.engine.image_sync import sync_images
 from gary.runtime import docker_registries
 from gary.runtime.docker_api import progress_error, tagged
 from gary.runtime.docker_connection import NAME, Connection, Refused
@@ -65,9 +67,13 @@ class PullProgress:
 
 
 class Pulls:
-    """The running image pulls of one engine. ``silence_s_max`` is the inactivity timeout; see ``PullProgress``."""
+    """The running image pulls of one engine. ``silence_s_max`` is the inactivity timeout; see ``PullProgress``.
 
-    def __init__(self, connection: Connection, silence_s_max: float) -> None:
+    ``data_root()`` is the directory of a local engine, or an empty string.
+    """
+
+    def __init__(self, connection: Connection, silence_s_max: float, data_root: Callable[[], str]) -> None:
+        self._data_root = data_root
         self._connection = connection
         self._silence_s_max = silence_s_max
         self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
@@ -108,6 +114,10 @@ class Pulls:
             raise failure(image, progress.timeout_message()) from error
         except Refused as error:
             raise ImageMissing(image, shorten_error(docker_registries.without_secrets(error.detail, login))) from None
+        try:
+            await asyncio.to_thread(sync_images, self._data_root())
+        except OSError as error:
+            raise ImageMissing(image, f"cannot write it to disk: {error.strerror}") from error
 
     async def close(self) -> None:
         pulls = list(self._pulls.values())

@@ -243,6 +243,17 @@ class Engine(EngineApi):
             elif b'"errorDetail"' not in line and b'"error"' not in line:
                 continue
             raise EngineError(f"cannot load image {image.name} into the container engine: {error_message(line)}")
+        self.sync(image)
+
+    def sync(self, image: Image) -> None:
+        """Make sure that a power loss does not damage the engine's new ``image``."""
+        from gary.engine.image_sync import sync_images  # Only agents need it, and it loads the C library.
+
+        try:
+            if self._url.startswith("unix://"):
+                sync_images(self._cached_get("/info").get("DockerRootDir") or "")
+        except OSError as error:
+            raise EngineError(f"cannot write image {image.name} to disk: {error.strerror}") from error
 
     def _require(self, image: Image) -> FoundImage:
         found = self.find(image)

@@ -19,13 +19,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from gary.engine.image_sync import SYSTEM_CONTAINERD
 from gary.transfer import archives
 from gary.transfer.archives import CHUNK_BYTES, ArchiveError, ArchiveSummary, Document
 from gary.transfer.blob_store import SHA256, digest_of
 
 LIST_TIMEOUT_S: Final = 10.0
 _BLOBS: Final = "io.containerd.content.v1.content/blobs/sha256"
-_SYSTEM_CONTAINERD: Final = Path("/var/lib/containerd")
 _SOURCE_LABEL: Final = re.compile(r"(containerd\.io/distribution\.source\.[^=,]+)=([^=\s]*)(?=,[^=,]*=|\s*$)")
 """``ctr`` separates labels with commas, and the value of this label is itself a list with commas."""
 _RAW_BYTES: Final = 2
@@ -72,7 +72,7 @@ class EngineFiles:
         if not archives.DIGEST.fullmatch(digest):
             raise ArchiveError(f"invalid blob digest {digest[:80]!r}")
         own = self._root / "containerd/daemon" / _BLOBS / digest.removeprefix(SHA256)
-        return own if os.access(own, os.F_OK) else _SYSTEM_CONTAINERD / _BLOBS / own.name
+        return own if os.access(own, os.F_OK) else SYSTEM_CONTAINERD / _BLOBS / own.name
 
     def _read_document(self, digest: str) -> bytes:
         with self._blob_path(digest).open("rb") as file:

@@ -40,6 +40,7 @@ def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image
     if not (lacking := missing()):
         return
     partials.count("exports")
+    engine.sync(image)  # It may just have been built or loaded on this host.
     if read_blob := engine.read_from_files(image):
         for digest, key in lacking.items():
             with suppress(ArchiveError):  # The blob stays missing, and is taken from the archive below.

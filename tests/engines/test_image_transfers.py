@@ -5,19 +5,21 @@ from __future__ import annotations
 import base64
 import json
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.engines.applications import application, slots
+from tests.engines.applications import SLEEP, application, slots
 from tests.engines.canaries import canary, files, found, memory, tapped, words_of
 from tests.engines.dockers import CLASSIC, INSTALLED
 from tests.engines.engines import ARCHITECTURE, IMAGE, request
-from tests.engines.hosts import Cluster, Host, power_off
+from tests.engines.hosts import Cluster, Host, cluster, power_off
 from tests.engines.images import MB, fresh_image, images_running, own_tags
 from tests.engines.networked import Inside
 from tests.engines.registries import PASSWORD, USER, registry
 from tests.engines.releases import released
+from tests.engines.requirement import require_btrfs, require_engines
 
 pytestmark = pytest.mark.engine
 
@@ -222,3 +224,34 @@ def test_a_full_disk_at_the_receiver_is_reported_and_no_partial_image_is_loaded(
         assert not image.is_at(second)
         second.machine.run(["mount", "-o", "remount,size=8g", str(second.agent.directory)])
         hosts.eventually_each_once(slots(2), PATIENCE_S, "the transfer resumes once there is space")
+
+
+@pytest.mark.parametrize("is_pulled", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["loaded", "pulled"])
+def test_an_image_that_a_holder_has_not_run_survives_a_power_cut(is_pulled: bool) -> None:
+    require_engines()
+    require_btrfs()
+    with cluster(2, has_disks=True) as hosts, ExitStack() as stack:
+        (home,), holder = hosts.start_agents(1), hosts.hosts[1]
+        image, name = fresh_image(MB), NAME
+        if is_pulled:
+            server = stack.enter_context(registry(home.machine, home.number, password=""))
+            name = server.publish({ARCHITECTURE: image.layers}, NAME)
+        else:
+            image.give_to(home, name)
+        service = {"image": name, "command": SLEEP, "volumes": ["data:/data"], "x-gary": {"replicate": True}}
+        hosts.deploy(home, {"name": "shop", "services": {"db": service}, "volumes": {"data": {}}})
+        join_cluster(holder, home)
+
+        def tags() -> list[str]:
+            return [tag for tag in own_tags(holder) if "travelling" in tag]
+
+        def is_held() -> bool:
+            """A pulled image gets its tag after the pull, and a loaded one during the load."""
+            return is_pulled or b"gary_content_loads_total 1" in holder.agent.read("/metrics")
+
+        hosts.eventually(lambda: tags() and is_held(), PATIENCE_S, "the holder has the image")
+        holder.cut_power()
+        holder.power_on()
+
+        size = holder.docker("run", "--rm", "--network=none", tags()[0], "/bin/busybox", "stat", "-c%s", "/ballast-0")
+        assert int(size) == MB

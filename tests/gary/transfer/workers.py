@@ -109,6 +109,9 @@ class FakeEngine:
 
         return read
 
+    def sync(self, image: Image) -> None:
+        assert self.has(image)
+
     def present_layers(self, _layers: Sequence[str]) -> int:
         return self.present
 
