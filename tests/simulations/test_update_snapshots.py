@@ -228,3 +228,24 @@ def test_doctor_names_each_host_whose_snapshots_do_not_keep_the_order_of_writes(
     it.start()
     findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
     assert len([finding for finding in findings if finding["remedy"] == "remount it"]) == 3
+
+
+@pytest.mark.parametrize("has_failed_over", [False, True])
+def test_an_update_that_was_healthy_is_suspected_only_on_the_same_host(it: Updates, has_failed_over: bool) -> None:
+    it.start()
+    it.deploy(version("next"))
+    it.cluster.run(10.0)
+    (host,) = it.world.serving()
+    if has_failed_over:
+        it.cluster.cut(host)
+        host = it.world.until_served(but=host)
+        it.cluster.heal()
+
+    def keeps_crashing() -> bool:
+        for container in host.engine.present(it.cluster.clock.now):
+            host.engine.crash(container.id, it.cluster.clock.now)
+        return it.cluster.answer(host, "status", {"app": "shop"})["slots"][0]["state"] == "failing"
+
+    it.cluster.run(10.0)
+    assert it.cluster.run_until(keeps_crashing, 30.0, step_s=0.5)
+    assert bool(it.group()["restorable"]) != has_failed_over

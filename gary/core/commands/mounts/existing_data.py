@@ -163,14 +163,17 @@ def _report_volume(
     if chosen := [node for node in having if node in used]:
         plan.notes.append(f"the volume {name} already exists on {hosts.named(chosen)} and will be used as is")
     if unused := [node for node in having if node not in used]:
-        if hosts.have_homes:
-            why = "it returns to the data of an earlier deploy, which 'gary status' locates"
+        found, fix = f"the volume {name} has data on {hosts.named(unused)}", "'gary release SLOT --to HOST'"
+        if hosts.have_homes:  # The hosts report the earlier deploy's data only after this one is stored.
+            plan.warnings.append(
+                f"{found}, and {service.name} returns to the data of an earlier deploy, which may be that volume; if "
+                f"'gary status' shows another host and you want this data instead, run {fix}"
+            )
         else:
-            why = "its other data or its constraints keep it on another host"
-        plan.warnings.append(
-            f"the volume {name} has data on {hosts.named(unused)}, which {service.name} may not use: {why}; to use "
-            "that data, allow that host and run 'gary release SLOT --to HOST'"
-        )
+            plan.warnings.append(
+                f"{found}, which {service.name} may not use: its other data or its constraints keep it on another "
+                f"host; to use that data, allow that host and run {fix}"
+            )
 
 
 def report_unused_projects(spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:

@@ -36,7 +36,9 @@ def update_advice(state: State, survey: Survey, now_s: float) -> Iterator[Update
         if promise is None or promise.state is not PromiseState.FAILING or promise.reason_code not in _PROGRAM_FAILURES:
             continue
         own = [each for each in snapshots if slot in each.before_update]
-        if own and (slot not in home.versions or now_s < own[0].taken_s + RECENT_S):
+        # If the new version has been healthy and the service has changed hosts since, the host is the likelier cause.
+        is_recent = own and now_s < own[0].taken_s + RECENT_S and own[0].position.term.candidate == survey.record.home
+        if own and (slot not in home.versions or is_recent):
             snapshot = next((s for s in own if s.before_update[slot] == wanted_fingerprint(state, slot)), own[0])
             changed = (s for s, version in snapshot.before_update.items() if version != wanted_fingerprint(state, s))
             needs_rollback = any(_would_write(state, survey, other, slot) for other in changed)
