@@ -65,7 +65,7 @@ def _run(part: str, commit: str) -> Result:
         name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "PYTEST_ADDOPTS", "KNOWN")
     }
     started = time.monotonic()
-    with subprocess.Popen(["make", part, *variables], env=environment) as make:
+    with subprocess.Popen(["make", "--no-print-directory", part, *variables], env=environment) as make:
         try:
             make.wait()
         except KeyboardInterrupt:
