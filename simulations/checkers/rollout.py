@@ -48,6 +48,10 @@ class Rollout(Checker):
         """
         self._ahead_at_move: dict[tuple[str, DeploymentId, Slot], set[tuple[str, Slot]]] = {}
         """The nodes and slots that the host saw then as running on working hosts, and as earlier in the order."""
+        self._promised: dict[tuple[str, DeploymentId, Slot], dict[Generation, str | None]] = {}
+        """The fingerprint of each generation that a host has promised, oldest first."""
+        self._was_draining: dict[tuple[str, DeploymentId, Slot], bool] = {}
+        """Whether an earlier update had already taken the last stopped container out of service."""
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         if host.agent is None:
@@ -67,6 +71,8 @@ class Rollout(Checker):
     def _note_move(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
         assert host.agent is not None
         place, generation = (host.name, id, promise.slot), str(promise.generation)
+        fingerprint = state.fingerprints.get((promise.generation, service_of(promise.slot)))
+        self._promised.setdefault(place, {}).setdefault(promise.generation, fingerprint)
         if place not in self._seen_at_move or self._seen_at_move[place][0] != generation:
             seen = {
                 other.slot for other in state.promises if state.is_current(other) and other.node in host.agent.alive
@@ -105,6 +111,8 @@ class Rollout(Checker):
         if self._healthy.get(place) != _run_of(found):
             return  # The stopped container was not healthy, so the update took nothing down.
         self._note_move(host, id, own, mine)  # A container without traffic stops before the move is on disk.
+        earlier = [what for since, what in self._promised[host.name, id, slot].items() if since != mine.generation]
+        self._was_draining[host.name, id, slot] = earlier[-1:] not in ([], [found.labels.fingerprint])
         down = self._down.setdefault((id, service_of(slot), str(generation)), {})
         # An agent knows that its own container is healthy before its disk does.
         known_to = [
@@ -140,6 +148,7 @@ class Rollout(Checker):
         return any(
             (other.node, its_slot) in self._ahead_at_move.get((host.name, id, slot), ())
             for (host, slot), (other, its_slot) in permutations(pair)
+            if not self._was_draining[host.name, id, slot]  # It had its turn in that update, and is down anyway.
         )
 
 

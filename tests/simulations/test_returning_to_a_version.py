@@ -81,6 +81,27 @@ def test_the_checker_notices_if_the_earlier_rollout_counts(monkeypatch: pytest.M
     assert "exceeding its parallelism" in finding
 
 
+def test_the_checker_lets_a_replica_that_is_being_replaced_take_the_next_version_first() -> None:
+    cluster, safely = cluster_of(3, 1, has_private_networks=True), Safely()
+    cluster.watch(safely)
+    for host in cluster.hosts:
+        host.engine.behave("three", Behaviour(healthy_after_s=30.0))
+    settled(cluster, version("one"))
+    first, second = (next(h for h in cluster.hosts if h.name in cluster.running()[s]) for s in ("web/1", "web/2"))
+    (deployment,) = second.agent.deployments.values()
+    before = cluster.started()
+    cluster.deploy(first, version("two"))
+    assert cluster.run_until(lambda: not deployment.state.promise(second.node, "web/2").once_healthy, 20.0, 0.01)
+    cluster.deploy(first, version("three"))
+    assert before.keys() & cluster.started().keys(), "the old container of web/2 is still draining"
+    cluster.run(3.0)
+    cluster.cut(first)
+    before = cluster.started()
+
+    assert cluster.run_until(lambda: not before.keys() <= cluster.started().keys(), 20.0)
+    assert safely.violations == []
+
+
 def test_a_service_that_a_rollback_brings_back_waits_for_its_dependency() -> None:
     (db,) = version("one").services
     db = replace(db, name="db", replicas=1)
