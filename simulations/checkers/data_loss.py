@@ -94,6 +94,8 @@ class DataLoss(Checker):
         self._writers: dict[Place, set[str]] = {}
         self._known_at_request: dict[tuple[str, str], set[tuple[Slot, Place]]] = {}
         """For each start request, by host and container name: the data locations that the host could know of then."""
+        self._promised_at_request: dict[tuple[str, str], set[str]] = {}
+        """Likewise, the services that the host had promised. It may lose a slot to a rival during the start."""
         cluster.driver.watch_starts(self.started)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
@@ -103,6 +105,7 @@ class DataLoss(Checker):
             homes = [(slot, home) for (deployment_id, slot, _), home in self._homes.items() if deployment_id == id]
             known = {(slot, home.place) for slot, home in homes if self._can_know(host, id, slot, home)}
             self._known_at_request[host.name, effect.request.name] = known
+            self._promised_at_request[host.name, effect.request.name] = _promised_services(host, effect.request)
 
     def started(self, host: Host, request: StartRequest) -> None:
         """Check that a container that has just started on ``host`` has the data that it mounts."""
@@ -163,15 +166,15 @@ class DataLoss(Checker):
         If another service has written to the volume, that service must have done so on this host or be about to start
         here.
         """
-        id, service, node = request.labels.deployment, service_of(request.labels.slot), request.labels.node
+        id, service = request.labels.deployment, service_of(request.labels.slot)
         others = {
             slot: home
             for (deployment_id, slot, volume), home in self._homes.items()
             if (deployment_id, volume) == (id, place.volume) and service_of(slot) != service
         }
         deployment = None if host.agent is None else host.agent.deployments.get(id)
-        kept = () if deployment is None else deployment.state.promises_of(node)
-        local_services = {service_of(promise.slot) for promise in kept} | self._writers.get(place, set())
+        promised = self._promised_at_request.get((host.name, request.name), set()) | _promised_services(host, request)
+        local_services = promised | self._writers.get(place, set())
         if not local_services.isdisjoint(map(service_of, others)) or self._was_moved(host, others):
             return
         wanted = {slot for slot in others if deployment is not None and is_expected(deployment.state.spec, slot)}
@@ -250,6 +253,12 @@ class DataLoss(Checker):
         has_left = any(o.operation == "leave" and o.host == home.place.host and o.error is None for o in commands)
         was_removed = any((order.operation, order.app) == ("remove", home.app) for order in commands)
         return was_removed and (has_left or home.node in expelled(self._cluster))
+
+
+def _promised_services(host: Host, request: StartRequest) -> set[str]:
+    deployment = None if host.agent is None else host.agent.deployments.get(request.labels.deployment)
+    promises = () if deployment is None else deployment.state.promises_of(request.labels.node)
+    return {service_of(promise.slot) for promise in promises}
 
 
 def _replicas_beside(host: Host, id: DeploymentId, slots: set[Slot]) -> set[Slot]:

@@ -13,6 +13,7 @@ from gary.identity import service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 from simulations.checkers.base import Checker
+from simulations.checkers.expected import is_expected
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -47,7 +48,7 @@ class PausedContainers(Checker):
         promise = _promise_for(host, container)
         if promise is None or promise.reason_code is not ReasonCode.PAUSED:
             return
-        if isinstance(request, StopContainer) and not container.labels.wiring:
+        if isinstance(request, StopContainer) and not container.labels.wiring and _is_wanted(host, container, promise):
             self.found(cluster, f"{host.name} stopped {promise.slot}, which an operator has paused")
         elif isinstance(request, FreezeContainer) and not request.is_frozen:
             self.found(cluster, f"{host.name} thawed {promise.slot}, which an operator has paused")
@@ -64,6 +65,13 @@ class PausedContainers(Checker):
                         self._wrong_since_s[key] = since_s
                     else:
                         self.found(cluster, f"{problem} for {REACTION_S:g} s")
+
+
+def _is_wanted(host: Host, container: Container, promise: Promise) -> bool:
+    """Whether no deploy, scale or removal has ended ``promise``. A slot with data is withdrawn only after its stop."""
+    assert host.agent is not None
+    state = host.agent.deployments[container.labels.deployment].state
+    return state.is_current(promise) and is_expected(state.spec, promise.slot)
 
 
 def _problem(host: Host, container: Container, now: float) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import State
+from gary.core.failover.protocol import Record
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.core.replication.participant import Participant
 from gary.data.snapshots import Store
@@ -169,8 +170,16 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
             yield f"a lost holder of {entry.slots[0]} is still listed"
         if record.all_voters - there and (there - record.all_voters or len(record.all_voters & there) >= 3):
             yield f"a lost voter of {entry.slots[0]} has not been replaced or dropped"
-        if len(record.voters) > 1 and record.all_voters <= there:
+        if record.all_voters <= there and (len(record.voters) > 1 or _lacks_voter(state, record, hosts)):
             yield f"the voters of {entry.slots[0]} are still changing"
+
+
+def _lacks_voter(state: State, record: Record, hosts: Sequence[Host]) -> bool:
+    """Whether a group with failover has yet to add a host that has returned. Every live host votes, up to five."""
+    agents = (host.agent for host in hosts if isinstance(host.agent, Agent))
+    staying = {agent.node for agent in agents if not agent.here.advertising.is_leaving}
+    returned = {node for entry in active_groups(state) for node in entry.nodes} & staying
+    return record.home in staying and 1 < len(record.all_voters) < 5 and not returned <= record.all_voters
 
 
 def _copies(state: State, slot: str) -> float:

@@ -168,6 +168,26 @@ def test_a_reader_may_start_only_beside_one_of_two_data_copies() -> None:
     assert fake_hosts.start("backup/1", 2, READS)
 
 
+def test_a_reader_is_judged_by_the_promises_of_its_host_when_the_start_was_requested() -> None:
+    cluster = cluster_of(3, 1)
+    checker = DataLoss(cluster, CommandLog(cluster))
+    cluster.watch(checker)
+    cluster.hosts[1].timing.start_s = cluster.hosts[2].timing.start_s = (30.0, 30.0)
+    cluster.deploy(cluster.hosts[0], app(3, mounts=(VOLUME,), partition=Partition.HOLD))
+    cluster.run(5.0)
+    host = cluster.hosts[1]
+    (id,) = host.agent.deployments
+    reader = Service("backup", image="img", mounts=(READS,))
+    early, late = (StartRequest(n, "shop", Labels(id, "backup/1", "1", "f", host.node), reader, "1") for n in "ab")
+    checker.performs(cluster, host, StartContainer(1, "docker", early))
+    cluster.kill(host, with_host=False)
+
+    checker.started(host, early)
+    assert checker.findings == []
+    checker.started(host, late)
+    assert "started backup/1 without the data" in checker.findings[0].said
+
+
 def test_caches_and_host_local_mounts_may_start_anywhere() -> None:
     fake_hosts = Engines()
     for host in range(3):

@@ -14,8 +14,11 @@ from gary.cli.terminal import show
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health
 from gary.runtime.memory import Behaviour
+from gary.spec import Partition
+from simulations.checkers.paused_containers import PausedContainers
 from simulations.cluster import Cluster
 from simulations.host import Host
+from tests.simulations.replicated import database
 from tests.simulations.support import cluster_of, growth, settled
 
 CHECK = "healthcheck: {test: [CMD, 'true']}"
@@ -165,3 +168,16 @@ def test_a_service_that_keeps_exiting_with_0_gets_a_hint_that_works(mode: str, r
     assert f"'mode: {mode}-job'" in problem_lines(shop.ask())[0]
     shop.deploy(f"image: once, restart: always, deploy: {{mode: {mode}-job}}", 60.0)
     assert (shop.ask()["state"], problem_lines(shop.ask())) == ("whole", [])
+
+
+def test_the_checker_lets_a_removal_stop_a_paused_container() -> None:
+    cluster, checker = cluster_of(1, 1), PausedContainers()
+    cluster.watch(checker)
+    (host,) = settled(cluster, database(Partition.HOLD, None)).hosts
+    (container,) = host.engine.present(cluster.clock.now)
+    host.engine.set_paused(container.id, is_paused=True)
+    host.operator_pauses.add((container.id, container.started_at_s))
+    cluster.run(2.0)
+    cluster.answer(host, "remove", {"app": "shop"})
+    cluster.run(5.0)
+    assert (cluster.running(), checker.findings) == ({}, [])

@@ -317,3 +317,17 @@ def test_only_a_scaled_down_group_may_keep_a_lost_home_as_its_voter(replicas: in
     cluster.run(10.0)
     found = list(RestoredCopies(ReplicatedWrites(cluster)).judge(cluster))
     assert found == ["a lost voter of web/1 has not been replaced or dropped"] * replicas
+
+
+def test_a_cluster_has_not_converged_while_a_returned_holder_is_no_voter() -> None:
+    world = Replicated(4)
+    cluster, home = world.cluster, world.deploy(database())
+    checker = RestoredCopies(ReplicatedWrites(cluster))
+    cluster.run(10.0)
+    holder = next(host for host in world.holders() if host is not home)
+    cluster.kill(holder)
+    cluster.run(20.0)
+    cluster.start(holder)
+    assert "the voters of web/1 are still changing" in checker.judge(cluster)
+    cluster.run(15.0)
+    assert "the voters of web/1 are still changing" not in checker.judge(cluster)
