@@ -1,7 +1,7 @@
 """Hypothesis profiles and fixtures for all tests.
 
 The profiles use few examples, set no deadline because the machine may be busy, and print how to replay a failure. `make
-test` tries a third of the examples, and `make soak` tries all.
+test` tries a third of the examples, with a fixed seed. `make soak` tries all, with a new one.
 
 The fixtures keep tests away from the operator key and the Docker configuration of the user who runs them.
 """
@@ -21,7 +21,7 @@ from gary.cli.key_file import VARIABLE
 from tests.examples import EXAMPLES
 
 settings.register_profile("gary", max_examples=EXAMPLES, deadline=None, print_blob=True)
-settings.register_profile("fast", settings.get_profile("gary"), max_examples=EXAMPLES // 3)
+settings.register_profile("fast", settings.get_profile("gary"), max_examples=EXAMPLES // 3, derandomize=True)
 settings.load_profile("gary")
 
 

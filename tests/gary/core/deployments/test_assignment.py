@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import UNASSIGNED_MAX, DocumentMember, Promise, PromiseState, Role
@@ -19,6 +19,7 @@ from gary.core.deployments.scheduling.assignment import (
     failover_order,
     is_believed_healthy,
     is_dispensable,
+    is_original,
     is_wanted,
     live_promises,
     reason_to_withdraw,
@@ -302,6 +303,8 @@ class ModelCluster:
             if reason_to_withdraw(doc_state, seen, mine) is not None:
                 self.withdrawals += 1
                 self.write_promise(replace(mine, state=WITHDRAWN))
+            elif any(is_original(doc_state, seen, mine, rival) for rival in live_promises(doc_state, seen, mine.slot)):
+                self.write_promise(replace(mine, generation=doc_state.effective))
             elif replaced_nodes(doc_state, seen, mine) != mine.instead_of:
                 self.write_promise(replace(mine, instead_of=replaced_nodes(doc_state, seen, mine)))
 
@@ -376,6 +379,7 @@ def play(cluster: ModelCluster, step: str, node: NodeId, other: NodeId, slot: Sl
 
 
 @given(steps, st.randoms(use_true_random=False))
+@example([(step, node, A, "web/1") for step in ("claim", "update") for node in CLUSTER_NODES[:2]], random.Random(0))
 def test_every_slot_ends_up_with_exactly_one_holder_after_any_history(
     history: list[tuple[str, NodeId, NodeId, Slot]], rng: random.Random
 ) -> None:
