@@ -57,6 +57,8 @@ SAMPLES = 300
 FORMING_TIMEOUT_S = 120.0
 REST_S = 20.0
 ORDERS_KNOWN_S = 1.0
+DEPLOY_ANSWER_S = 15.0
+"""How long the recovery waits for the answer to a deploy. One whose agent has died gets none."""
 RELEASE_AGAIN_S = 10.0
 DEPLOY_AGAIN_S = 30.0
 SECRETS_KNOWN_S = 3.0
@@ -242,6 +244,8 @@ class Run:
         until = self.cluster.clock.now + within_s
         # Give the latest operator commands time to reach the agents.
         yield from self._advance(ORDERS_KNOWN_S)
+        while self._is_deploying() and not self._is_stopped():
+            yield from self._advance(1.0)
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
             self._undrain()
@@ -254,6 +258,11 @@ class Run:
             problems = self._problems()
         for checker, message in problems:
             checker.found(self.cluster, f"{message} ({within_s:g} s after the last fault)")
+
+    def _is_deploying(self) -> bool:
+        """Whether a deploy may still create a document. Until it has, the checkers see nothing that is missing."""
+        since_s = self.cluster.clock.now - DEPLOY_ANSWER_S
+        return any(o.operation == "deploy" and o.answered_s is None and o.at_s > since_s for o in self.orders.given)
 
     def _undrain(self) -> None:
         """Run ``gary undrain`` on the hosts that are still drained, as an operator would."""

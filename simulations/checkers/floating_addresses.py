@@ -10,6 +10,7 @@ from gary.runtime.base import ContainerState
 from gary.spec import Mode, Service
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
+from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -23,7 +24,7 @@ class AddressHolders(Checker):
         for id, states in states_by_deployment(cluster).items():
             state = next(iter(states.values()))
             spec, claiming = state.spec, {hold.node for hold in state.holds if hold.state is HoldState.CLAIMING}
-            if unfinished := [host for host in cluster.live() if host.node in claiming]:
+            if unfinished := [host for host in active_hosts(cluster) if host.node in claiming]:
                 yield f"the claim command has not finished on {_names(unfinished)}"
             for service in () if spec is None else spec.services:
                 for address in service.floating_addresses if service.replicas or service.mode is Mode.GLOBAL else ():

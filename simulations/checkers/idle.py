@@ -82,9 +82,10 @@ class IdleActivity(Checker):
         snapshots, minimums = snapshots - self._snapshots, minimums - self._minimums
         if snapshots > sum(1 + math.ceil(idle_s / _interval_s(each.replicate)) for each in groups if each.replicate):
             self.found(cluster, f"the homes took {snapshots} snapshots while the cluster was idle")
+        claims = _writes_for_claims(cluster)
         # Voters store a new minimum whenever a snapshot gets too old, which includes the extra ones of a recovery.
         for name, count in _writes(cluster).items():
-            runs = sum(for_runs[id] for holder, id in sizes if holder == name)
+            runs = sum(for_runs[id] + claims[id] for holder, id in sizes if holder == name)
             if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs:
                 self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
         agents = max(1, len(cluster.live()))
@@ -116,6 +117,16 @@ def _changes_for_runs(cluster: Cluster, idle_s: float) -> dict[str, int]:
         spec = next(iter(states.values())).spec
         jobs = None if spec is None else replace(spec, services=tuple(each for each in spec.services if each.schedule))
         found[id] = 0 if jobs is None else 2 * math.ceil(idle_s / 60) * len(expected_slots(jobs, active_hosts(cluster)))
+    return found
+
+
+def _writes_for_claims(cluster: Cluster) -> Counter[str]:
+    """A claim command may be repeated once. As for any job, each replicated group stores its term and forgets it."""
+    found = Counter[str]()
+    for id, states in states_by_deployment(cluster).items():
+        state = next(iter(states.values()))
+        if state.spec is not None and any(service.address_claim for service in state.spec.services):
+            found[id] = 2 * len({entry.group for entry in state.groups})
     return found
 
 
