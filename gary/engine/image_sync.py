@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Final
 
+from gary.engine import SYSTEM_CONTAINERD
 from gary.syscalls import syncfs
-
-SYSTEM_CONTAINERD: Final = Path("/var/lib/containerd")
 
 
 def sync_images(data_root: str) -> None:

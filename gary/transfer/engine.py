@@ -35,10 +35,14 @@ class FoundImage:
 
 
 class Engine(EngineApi):
-    """A thread-safe client for the images of the Docker or Podman engine at ``url``. Methods raise ``EngineError``."""
+    """A thread-safe client for the images of the Docker or Podman engine at ``url``. Methods raise ``EngineError``.
 
-    def __init__(self, url: str) -> None:
+    An agent passes ``sync_images``, which flushes the engine's directory. It needs Linux, so the CLI does without.
+    """
+
+    def __init__(self, url: str, sync_images: Callable[[str], None] | None = None) -> None:
         super().__init__(url)
+        self._sync_images = sync_images
         self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
         self._survey_lock = threading.Lock()
         self._manifests: dict[str, str] = {}
@@ -247,11 +251,9 @@ class Engine(EngineApi):
 
     def sync(self, image: Image) -> None:
         """Make sure that a power loss does not damage the engine's new ``image``."""
-        from gary.engine.image_sync import sync_images  # Only agents need it, and it loads the C library.
-
         try:
-            if self._url.startswith("unix://"):
-                sync_images(self._cached_get("/info").get("DockerRootDir") or "")
+            if self._sync_images is not None and self._url.startswith("unix://"):
+                self._sync_images(self._cached_get("/info").get("DockerRootDir") or "")
         except OSError as error:
             raise EngineError(f"cannot write image {image.name} to disk: {error.strerror}") from error
 

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from gary.engine.image_sync import SYSTEM_CONTAINERD
+from gary.engine import SYSTEM_CONTAINERD
 from gary.transfer import archives
 from gary.transfer.archives import CHUNK_BYTES, ArchiveError, ArchiveSummary, Document
 from gary.transfer.blob_store import SHA256, digest_of

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
+from gary.engine.image_sync import sync_images
 from gary.transfer.base import Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.data_copies import DataCopies
@@ -60,7 +61,7 @@ class TransferWorker:
 
     def __init__(self, setup: Setup) -> None:
         self._partials = PartialBlobs(Store(setup.root, setup.free_bytes))
-        self._downloads = Downloads(self._partials, Engine(setup.engine_url) if setup.engine_url else None)
+        self._downloads = Downloads(self._partials, Engine(setup.engine_url, sync_images) if setup.engine_url else None)
         self._copies = DataCopies(self._downloads.engine, self._partials.count)
         self._receivers = Receivers(self._partials.count)
         self._server = Server(self._downloads, self._copies, setup.host, setup.ports, setup.engine_url)
