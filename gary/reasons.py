@@ -21,6 +21,8 @@ NO_LEASE: Final = "fenced: no other voter has renewed the lease"
 """The stored reason of a container that resumes with the next lease. Agents compare it too."""
 STOPPED: Final = "the service was stopped"
 """The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
+STOPPED_BY_HAND: Final = "the container was stopped by hand"
+"""The stored reason of a container that stays stopped after ``docker stop``. It must never change either."""
 
 
 class ReasonCode(StrEnum):
@@ -41,6 +43,7 @@ class ReasonCode(StrEnum):
     """The node is ready to run the job on its schedule, or is running it."""
     STOPPED = "stopped"
     """The service was stopped, and the container is gone."""
+    STOPPED_BY_HAND = "stopped_by_hand"
     EXITED = "exited"
     """The container exited, and that counts as a failure."""
     NOT_UPDATED = "not_updated"
@@ -51,6 +54,11 @@ class ReasonCode(StrEnum):
     """An image, a bind mount, a secret or a config is being downloaded."""
     OTHER = "other"
 
+    @property
+    def is_by_operator(self) -> bool:
+        """Whether the container was paused or stopped outside Gary, which is no fault of its program or its host."""
+        return self in (ReasonCode.PAUSED, ReasonCode.STOPPED_BY_HAND)
+
 
 _EXACT: Final = {
     "": ReasonCode.NONE,
@@ -60,6 +68,7 @@ _EXACT: Final = {
     frozen_text.COMPLETED: ReasonCode.COMPLETED,
     SCHEDULED: ReasonCode.SCHEDULED,
     STOPPED: ReasonCode.STOPPED,
+    STOPPED_BY_HAND: ReasonCode.STOPPED_BY_HAND,
 }
 _DISPLAYED: Final = {
     frozen_text.STARTED: "running, not healthy yet",

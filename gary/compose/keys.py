@@ -332,7 +332,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "a short time."
         ),
         "restart": Supported(
-            "`no`, `always`, `on-failure[:n]` or `unless-stopped` (same as `always`). Default: `always`."
+            "`no`, `always`, `on-failure[:n]` or `unless-stopped` (respects `docker stop`). Default: `always`."
         ),
         "stop_grace_period": Supported("Default 10s."),
         "stop_signal": Supported(""),

@@ -61,6 +61,7 @@ from gary.spec.model import (
     Service,
     Update,
 )
+from gary.spec.stops import as_unless_stopped
 from gary.text_files import is_missing
 
 Entries = Mapping[str, Entry]
@@ -141,6 +142,8 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         service = replace(service, restart=RestartPolicy(RestartCondition.NONE))
     if (service.is_job or service.schedule) and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
+    if service.restart.condition is RestartCondition.ANY and _says_unless_stopped(entries, deploy):
+        service = as_unless_stopped(service)
     _check_mac_address(service, entries, problems)
     check_network(service, entries, deploy, problems)
     check_runtime(service, entry.place, entries, problems)
@@ -553,6 +556,12 @@ def _restart(entries: Entries, deploy: Entries, service_context: ServiceContext)
             "restart is ignored: it differs from deploy.restart_policy, which takes precedence",
         )
     return policy
+
+
+def _says_unless_stopped(entries: Entries, deploy: Entries) -> bool:
+    policy = _section(deploy, "restart_policy", keys.RESTART_POLICY, Problems())  # ``_restart`` reports its problems.
+    written = (entry.value for entry in (entries.get("restart"), policy.get("condition")) if entry)
+    return any(isinstance(node, Text) and node.text == "unless-stopped" for node in written)
 
 
 def _parse_restart(written: str) -> RestartPolicy:

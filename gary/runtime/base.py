@@ -126,6 +126,8 @@ class Container:
       its value from before the pause.
     - ``exposed``: the ports that the service or its image declares, published or not, such as ``80/tcp``.
     - ``hostname``: the hostname inside the container, or empty if it has none of its own.
+    - ``is_stopped_by_hand``: it has exited because a client asked the running engine to stop it, as ``docker stop``
+      does. A runtime may forget that, or never know it.
     """
 
     id: str
@@ -143,6 +145,7 @@ class Container:
     is_paused: bool = False
     exposed: tuple[str, ...] = ()
     hostname: str = ""
+    is_stopped_by_hand: bool = False
 
 
 @dataclass(frozen=True, slots=True)

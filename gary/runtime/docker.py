@@ -2,7 +2,7 @@
 
 Starting a new container takes four requests (inspect the image, create, start, inspect), and a few more if it has
 data. An existing container is inspected only after the engine reports a name conflict. Listing takes one request,
-plus one inspection for each container that changed since the previous listing.
+plus one inspection for each container that changed since the previous listing, and two more for each new exit.
 
 Only ``remove_volume`` removes a volume. A volume that was created for a container which then failed to start is kept
 for the replica's next container.
@@ -52,6 +52,7 @@ from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker_log_rotation import LogRotation
 from gary.runtime.docker_network_checks import DockerNetworkChecks
 from gary.runtime.docker_pull_stream import Pulls
+from gary.runtime.docker_stops import was_stopped
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,
@@ -216,10 +217,21 @@ class DockerRuntime:
         present = {summary.id for summary in listed}
         self._details = {key: detail for key, detail in self._details.items() if key in present}
         containers = [await self._container(summary) for summary in listed]
-        found = [container for container in containers if container is not None]
+        found = [await self._with_cause_of_exit(container) for container in containers if container is not None]
         if any(self._details[c.id].inferred_health and not c.is_paused for c in found if c.id in self._details):
             self._poll_soon()
         return sorted(found, key=lambda c: (c.name, c.id))
+
+    async def _with_cause_of_exit(self, container: Container) -> Container:
+        id, detail = container.id, self._details.get(container.id)
+        if container.state is not ContainerState.EXITED or is_one_off(container.labels.slot):
+            return container
+        is_stopped = None if detail is None else detail.is_stopped_by_hand
+        if is_stopped is None:
+            is_stopped = await was_stopped(self._connection, id, container.started_at_s, self._engine_time_s)
+            if detail is not None and self._details.get(id) is detail:
+                self._details[id] = replace(detail, is_stopped_by_hand=is_stopped)
+        return replace(container, is_stopped_by_hand=is_stopped)
 
     def _poll_soon(self) -> None:
         if self._poll is not None:

@@ -430,6 +430,8 @@ class Detail:
     """
     exposed: tuple[str, ...] = ()
     hostname: str = ""
+    is_stopped_by_hand: bool | None = None
+    """None until the engine's events have been read."""
 
     def following(self, before: Detail | None) -> Detail:
         """Return these details with ``ended_before_s`` copied from an earlier inspection of the same container run."""

@@ -136,12 +136,26 @@ class MemoryEngine:
         for record in self._records.values():
             if self._state_at(record, now).state is ContainerState.RUNNING:
                 self._end(record, now, None, "the host was switched off")
+            record.container = replace(record.container, is_stopped_by_hand=False)
         self._changed()
 
     def crash(self, container_id: str, now: float, exit_code: int = 1) -> None:
         """Simulate a crash: the container exits with ``exit_code``."""
         self._end(self._records[container_id], now, exit_code, "")
         self._changed()
+
+    def stop_by_hand(self, container_id: str, now: float) -> None:
+        """Simulate ``docker stop``: a running container exits with 0."""
+        record = self._records[container_id]
+        if container_id in self.living(now):
+            self._end(record, now, 0, "")
+            record.container = replace(record.container, is_stopped_by_hand=True)
+            self._changed()
+
+    def start_by_hand(self, container_id: str, now: float) -> None:
+        """Simulate ``docker start``."""
+        if container_id not in self.living(now):
+            self._run(self._records[container_id], now)
 
     def vanish(self, container_id: str) -> None:
         """Remove the container without notifying listeners, as if the engine's event had been lost."""
@@ -317,6 +331,7 @@ class MemoryEngine:
             finished_at_s=0.0,
             ports=ports,
             warning=record.behaviour.warning,
+            is_stopped_by_hand=False,
             is_paused=False,
         )
         record.written += [LogChunk("stdout", record.behaviour.output)] if record.behaviour.output else []

@@ -31,7 +31,7 @@ from gary.spec.pins import Pin
 from gary.spec.replication_faults import replica_count_faults
 from gary.spec.restarts import is_restart
 from gary.spec.schedules import TimeZone
-from gary.spec.stops import as_started, is_stopped
+from gary.spec.stops import as_started, is_stopped, is_unless_stopped, shown_labels, start_clock
 
 
 class Action(StrEnum):
@@ -121,6 +121,8 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
         rest = _change(name, as_started(old), as_started(new)).detail
         return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))
     differing, detail = _differences(_entries(as_started(old)), _entries(as_started(new)))
+    if not differing and start_clock(new) > start_clock(old):
+        return Change(name, Action.UPDATE, "start")
     return Change(name, _action(old, new, differing), detail)
 
 
@@ -139,6 +141,8 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "approved_volumes",
     )
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
+    if isinstance(value, Service):
+        read |= {"service_labels": shown_labels(value), "unless_stopped": is_unless_stopped(value)}
     return read | dict(value.unread)
 
 
@@ -177,6 +181,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "working_dir": "working directory",
     "healthcheck": "health check",
     "restart": "restart policy",
+    "unless_stopped": "restart unless-stopped",
     "timeout_s": "timeout (s)",
     "floating_addresses": "address",
     "address_claim": "claim command",

@@ -28,6 +28,7 @@ from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
 from gary.spec.replication_faults import replicated_groups
 from gary.spec.schedules import UTC_ZONE
+from gary.spec.stops import shown_labels
 
 _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "shm_size_bytes": (2, "shm_size"),
@@ -125,6 +126,7 @@ def within(spec: Spec, format: int) -> Spec:
             service,
             pull_policy=PullPolicy.UNSAID if service.pull_policy is PullPolicy.MISSING else service.pull_policy,
             healthcheck_defaults=(),
+            service_labels=shown_labels(service),
             mounts=tuple(mount.of_the_host() for mount in service.mounts),
         )
         for service in spec.services

@@ -1,6 +1,7 @@
 """Stop and start services. A stopped service has no replicas, and a service label remembers how many it had. No IO.
 
-Every Gary version handles that as scaling, so it needs no new format.
+Every Gary version handles that as scaling, so it needs no new format. Two more labels are about containers that were
+stopped by hand. Older versions ignore them.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from typing import Final
 from gary.spec.model import Mode, Service, Spec, SpecError
 
 LABEL: Final = "gary.stopped"
+_UNLESS_STOPPED: Final = "gary.unless-stopped"
+_STARTED: Final = "gary.started"
+"""Its value is the clock of the last generation before ``gary start``."""
 _VALUE: Final = re.compile(r"global|[0-9]{1,5}")
 
 
@@ -36,14 +40,46 @@ def stopped(spec: Spec, names: Collection[str]) -> Spec:
     return replace(spec, services=tuple(_as_stopped(each) if each.name in names else each for each in spec.services))
 
 
-def started(spec: Spec, names: Collection[str]) -> Spec:
-    """Return ``spec`` with the services ``names`` started, and those that they need."""
+def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str] = (), clock: int = 0) -> Spec:
+    """Return ``spec`` with the services ``names`` started, and those that they need.
+
+    ``stopped_by_hand``: the services with such a container. ``clock``: that of the generation of ``spec``.
+    """
+
+    def start(service: Service) -> Service:
+        is_marked = service.name in stopped_by_hand
+        return as_started(_with_label(service, _STARTED, str(clock)) if is_marked else service)
+
     needed, new = set[str](), set(names)
     while new:
         needed |= new
         services = [service for service in spec.services if service.name in new]
         new = {name for each in services for name in (each.network_of, *(d.service for d in each.depends_on))} - needed
-    return replace(spec, services=tuple(as_started(each) if each.name in needed else each for each in spec.services))
+    return replace(spec, services=tuple(start(each) if each.name in needed else each for each in spec.services))
+
+
+def start_clock(service: Service) -> int:
+    """Return the clock of the last generation whose stops by hand ``gary start`` has ended, or -1."""
+    value = dict(service.service_labels).get(_STARTED, "")
+    return int(value) if re.fullmatch(r"[0-9]{1,20}", value) else -1
+
+
+def is_unless_stopped(service: Service) -> bool:
+    """Whether the service has ``restart: unless-stopped``."""
+    return _UNLESS_STOPPED in dict(service.service_labels)
+
+
+def as_unless_stopped(service: Service) -> Service:
+    return _with_label(service, _UNLESS_STOPPED, "true")
+
+
+def shown_labels(service: Service) -> tuple[tuple[str, str], ...]:
+    """Return the service labels without those about stops by hand."""
+    return tuple(label for label in service.service_labels if label[0] not in (_UNLESS_STOPPED, _STARTED))
+
+
+def _with_label(service: Service, name: str, value: str) -> Service:
+    return replace(service, service_labels=tuple(sorted({**dict(service.service_labels), name: value}.items())))
 
 
 def _as_stopped(service: Service) -> Service:
@@ -52,5 +88,5 @@ def _as_stopped(service: Service) -> Service:
         raise SpecError(f"services.{service.name}", reason)
     if is_stopped(service):
         return service
-    labels = {**dict(service.service_labels), LABEL: "global" if service.mode is Mode.GLOBAL else str(service.replicas)}
-    return replace(service, mode=Mode.REPLICATED, replicas=0, service_labels=tuple(sorted(labels.items())))
+    count = "global" if service.mode is Mode.GLOBAL else str(service.replicas)
+    return replace(_with_label(service, LABEL, count), mode=Mode.REPLICATED, replicas=0)

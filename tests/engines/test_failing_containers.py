@@ -101,3 +101,48 @@ def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostnam
     assert restarted.exit_code == 0, restarted.talk
     found = host.agent.run("exec", "shop/db", "--", "sh", "-c", "cat /data/names; ls /data").output
     assert found.split() == ["shop-db-1", "shop-db-1", "names", "t1", "t2", "t3", "t4", "t5"]
+
+    (container,) = host.running()
+    host.docker("stop", container.id)
+    hosts.eventually(lambda: "db/1 stopped on h1" in host.agent.run("status", "shop").output, TIMEOUT_S, "it is shown")
+    assert not host.running()
+    host.agent.gary("start", "shop/db")
+    assert [each.id for each in host.running()] == [container.id]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_socket_activated", [False, True])
+def test_only_docker_stop_leaves_a_container_stopped(hosts: Cluster, is_socket_activated: bool) -> None:
+    (host,) = hosts.start_agents(1)
+    slow = service("exec sleep 1000000", stop_grace_period="4s", restart="unless-stopped")
+    hosts.deploy(host, {"name": "shop", "services": {"web": service(restart="unless-stopped"), "slow": slow}})
+    web = next(each.id for each in host.running() if each.slot == "web/1")
+
+    def wait_for(state: str, running: int) -> None:
+        def is_reached() -> bool:
+            return (host.agent.ask("/v1/deployments/shop")["state"], len(host.running())) == (state, running)
+
+        hosts.eventually(is_reached, TIMEOUT_S, f"it is {state}")
+
+    host.engine.is_socket_activated = is_socket_activated
+    for _ in range(1 + is_socket_activated):
+        host.engine.restart()
+        wait_for("whole", 2)
+    host.docker("restart", web)
+    host.docker("kill", "--signal", "HUP", web)
+    started = host.engine.started_at(web)
+    host.docker("kill", web)
+    hosts.eventually(lambda: host.engine.started_at(web) != started, TIMEOUT_S, "a killed container is restarted")
+    wait_for("whole", 2)
+
+    host.agent.stop()
+    host.docker("stop", web)
+    host.agent.start()
+    hosts.eventually(lambda: "web/1 stopped" in host.agent.run("status", "shop").output, TIMEOUT_S, "it is shown")
+    host.agent.stop()
+    host.engine.restart()
+    host.agent.start()
+    wait_for("degraded", 1)
+    assert "web/1 stopped" in host.agent.run("status", "shop").output
+    host.docker("start", web)
+    wait_for("whole", 2)

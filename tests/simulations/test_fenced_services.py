@@ -108,6 +108,22 @@ def test_a_container_that_an_operator_has_paused_stays_paused() -> None:
     assert not world.cluster.run_until(lambda: not world.container.is_paused, 30.0)
 
 
+@pytest.mark.parametrize("is_by_operator", [False, True])
+def test_an_agent_that_restarts_while_its_engine_is_silent_knows_who_has_paused(is_by_operator: bool) -> None:
+    world = World()
+    world.home.engine.set_paused(world.first.id, is_paused=is_by_operator)
+    world.black_out()
+    world.cluster.kill(world.home, with_host=False)
+    world.cluster.driver.set_engine_hanging(world.home, hangs=True)
+    world.cluster.start(world.home)
+    world.cluster.run(20.0)
+    world.cluster.driver.set_engine_hanging(world.home, hangs=False)
+    world.cluster.run(5.0)
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert (world.container.id, world.container.is_paused) == (world.first.id, is_by_operator)
+
+
 def test_an_older_agent_finds_no_frozen_container() -> None:
     world = World()
     world.black_out()

@@ -12,7 +12,7 @@ from gary.cli.output.cells import as_mapping, cell, in_slot_order, reason_cell, 
 from gary.cli.output.styles import DIM, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
-from gary.reasons import code_of
+from gary.reasons import ReasonCode, code_of
 
 REASON_LENGTH_MAX = 36
 """A reason with more characters is printed once below the table instead of in the REASON column."""
@@ -115,10 +115,12 @@ def reason_code(slot: Answer) -> str:
 def _displayed(slot: Answer) -> Answer:
     """Return a replica's status for display, with the reason reworded for users.
 
-    A job shows its progress as its state, and a paused container shows ``paused``.
+    A job shows its progress as its state, and a container that was paused or stopped by hand shows that.
     """
     if slot.get("paused"):
         return {**slot, "state": "paused", "reason": ""}
+    if slot.get("state") == "failing" and reason_code(slot) == ReasonCode.STOPPED_BY_HAND:
+        return {**slot, "state": "stopped", "reason": ""}
     reason = reason_cell(slot.get("reason"))
     if slot.get("job") in ("completed", "scheduled") and reason_code(slot) == slot["job"]:
         reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.

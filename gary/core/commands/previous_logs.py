@@ -22,7 +22,6 @@ from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of, slot_order
-from gary.reasons import ReasonCode
 
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
@@ -51,8 +50,8 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     if promise is None or promise.state is PromiseState.WITHDRAWN:
         return False
     is_well = promise.state is PromiseState.HEALTHY and state.is_current(promise)
-    is_paused = promise.reason_code is ReasonCode.PAUSED
-    return not is_well and not is_paused and failure.fingerprint == state.fingerprints.get((state.effective, service))
+    is_failing = not is_well and not promise.reason_code.is_by_operator
+    return is_failing and failure.fingerprint == state.fingerprints.get((state.effective, service))
 
 
 def _saved_failures(here: CommandedNode, deployment: Deployment) -> Iterator[tuple[Slot, Failure]]:

@@ -10,6 +10,8 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
+from gary.identity import service_of
+from gary.reasons import ReasonCode
 from gary.spec import SpecError, encode
 from gary.spec.stops import started, stopped
 
@@ -25,8 +27,10 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
         message = f"no such service {min(unknown)!r:.80} in {state.name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
     assert state.spec is not None
+    by_hand = {service_of(each.slot) for each in state.promises if each.reason_code is ReasonCode.STOPPED_BY_HAND}
     try:
-        spec = (stopped if command.operation is ops.STOP else started)(state.spec, names)
+        is_stop = command.operation is ops.STOP
+        spec = stopped(state.spec, names) if is_stop else started(state.spec, names, by_hand, state.clock)
         encode(spec)
     except SpecError as error:
         message = f"cannot {verb} {listed(sorted(names))}: {error}"

@@ -4,7 +4,7 @@ The host is blamed only for a version that is known to work. A program that exit
 it was healthy is a broken application, and is no longer known to work.
 
 Nothing counts while a container may be recovering the data. The others may fail only because they need it, and the next
-host would have to begin the recovery again.
+host would have to begin the recovery again. Nor does anything count while an operator has stopped or paused one.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class StartFailures:
         """Return why this home does not run a service that is known to work, or an empty string."""
         group, before, self._waiting_since = self._group, self._waiting_since, {}
         own = [promise for slot in group.slots if (promise := group.state.promise(group.here.node, slot))]
-        if any(map(self._may_be_recovering, own)):
+        if any(self._may_be_recovering(promise) or promise.reason_code.is_by_operator for promise in own):
             return ""
         causes = [(p.slot, self._cause(p, before)) for p in own if p.state is not PromiseState.HEALTHY]
         return next((f"{slot} does not start: {describe(cause)}" for slot, cause in causes if cause), "")

@@ -181,7 +181,7 @@ PLAIN = Service("web", image="nginx")
         ("healthcheck: {test: [NONE], interval: 5s}", {"healthcheck": Healthcheck(("NONE",))}),
         ("healthcheck: {interval: 5s}", {"healthcheck": Healthcheck(interval_s=5.0)}),
         ("restart: no", {"restart": RestartPolicy(RestartCondition.NONE)}),
-        ("restart: unless-stopped", {}),
+        ("restart: unless-stopped", {"service_labels": (("gary.unless-stopped", "true"),)}),
         ("restart: on-failure:3", {"restart": RestartPolicy(RestartCondition.ON_FAILURE, attempts_max=3)}),
         (
             "deploy: {restart_policy: {condition: on-failure, delay: 5s, max_attempts: 3, window: 2m}}",

@@ -14,6 +14,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from gary import frozen_text
+from gary.core.deployments.data.data_moves import as_paused
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
@@ -161,6 +162,15 @@ class Freezer:
         """Whether this node has frozen ``container``, unlike one that an operator has paused."""
         run = None if container is None else self._run_of(container)
         return run is not None and run.is_frozen
+
+    def paused_promise(self, promise: Promise, reason: str, *, is_listed: bool) -> Promise:
+        """Return the promise of a slot that must not run. ``is_listed``: its engine answers.
+
+        Until it does, the promise keeps its boot epoch and an operator's pause, which tell who paused the container.
+        """
+        if is_listed:
+            return as_paused(promise, self._node.boot_epoch, reason)
+        return promise if promise.reason_code is ReasonCode.PAUSED else as_paused(promise, promise.boot_epoch, reason)
 
     def keeps(self, container: Container) -> bool:
         """Whether ``container`` waits for the next lease, and so need not stop although its own has expired."""

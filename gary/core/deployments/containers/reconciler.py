@@ -14,7 +14,6 @@ from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartSt
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
-from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 
@@ -130,7 +129,7 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
         return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
     if container is not None and restart_state.is_spared:
         return _not_healthy_yet(promise, container, restart_state)
-    if promise.reason_code is ReasonCode.PAUSED or promise.is_slow_to_start:
+    if promise.reason_code.is_by_operator or promise.is_slow_to_start:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
     if restart_state.completed:
         if restart_state.reason:
@@ -159,8 +158,8 @@ def _not_healthy_yet(promise: Promise, container: Container, restart_state: Rest
     if promise.state is PromiseState.HEALTHY and (restart_state.counted or restart_state.healthy_run):
         # As after any single exit, the slot keeps its traffic. Only the deployment is not whole.
         return replace(promise, reason=frozen_text.STARTED)
-    is_unpaused = promise.reason_code is ReasonCode.PAUSED
-    return replace(promise, state=PromiseState.STARTING, reason="") if is_unpaused else promise
+    is_resumed = promise.reason_code.is_by_operator
+    return replace(promise, state=PromiseState.STARTING, reason="") if is_resumed else promise
 
 
 def _failing(promise: Promise, restart_state: RestartState, reason: str) -> Promise:

@@ -3,7 +3,7 @@
 ``SlotSupervisor`` collects the inputs for the decision functions in ``assignment`` and ``reconciler``, and acts on
 their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
 ``outages`` handles agent restarts and engine downtime, and ``freezing`` the times without a lease.
-``scheduled_slots`` runs the jobs that have a schedule.
+``scheduled_slots`` runs the jobs that have a schedule, and ``manual_stops`` respects ``docker stop``.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from gary.core.deployments.containers.dependencies import awaited_before_start, 
 from gary.core.deployments.containers.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.hostnames import assume_hostname, follow_hostname
+from gary.core.deployments.containers.manual_stops import ManualStops, without_false_success
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
     Outages,
@@ -43,7 +44,7 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.data_moves import as_paused, awaits_switch, paused_slots
+from gary.core.deployments.data.data_moves import awaits_switch, paused_slots
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.data.home_nodes import (
     home_of,
@@ -121,6 +122,7 @@ class SlotSupervisor:
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
         self._outages = Outages(here, lambda: replication.is_synced_with_all)
+        self._manual_stops = ManualStops(id, here, self._operations)
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
@@ -176,6 +178,7 @@ class SlotSupervisor:
             for p in own
             if p.slot in reasons and not _stays_exited(state, p, reasons[p.slot])
             if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
+            if not self._manual_stops.outlasts(state, p, reasons[p.slot], self.stopped_for_now)
         }
 
     def follow_leases(self, state: State, wake_up: WakeUp) -> None:
@@ -304,6 +307,7 @@ class SlotSupervisor:
 
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Update the restart counters of this node's slots from their containers, and report failed containers."""
+        stopped = self._observe_manual_stops(state, containers)
         own_slots, paused = set(), self.paused(state)
         self._uncopied = {}
         for promise in state.promises_of(self._node.node):
@@ -313,7 +317,7 @@ class SlotSupervisor:
                 if not self._awaits_lease(state, promised_container(state, containers, promise)):
                     self.restart_states.pop(promise.slot, None)  # The exit is neither a failure nor a completion.
                 continue
-            if policy is None or promise.slot in self._operations.busy:
+            if policy is None or promise.slot in self._operations.busy or promise.slot in stopped:
                 continue
             if self._schedules.is_idle(state, promise) and promised_container(state, containers, promise):
                 self.restart_states.pop(promise.slot, None)  # The container is not due to run.
@@ -325,7 +329,7 @@ class SlotSupervisor:
                 if terminal_status is None
                 else RestartState(completed=True, reason=terminal_status.reason)
             )
-            container = promised_container(state, containers, promise)
+            container = without_false_success(state, promise, promised_container(state, containers, promise))
             if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
                 self._operations.mark_stopped(container)
             known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
@@ -346,6 +350,7 @@ class SlotSupervisor:
         self.handover.observe(state, containers, self._uncopied, now, wake_up)
         self._last_errors = {slot: error for slot, error in self._last_errors.items() if slot in containers}
         self._operations.retain(own_slots)
+        self._manual_stops.retain(own_slots - paused.keys())
         self._schedules.retain(own_slots)
         self._updater.retain(state, own_slots)
         self._outages.observe_engines(state)
@@ -353,6 +358,16 @@ class SlotSupervisor:
         self._node.failures.observe(
             self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
         )
+
+    def _observe_manual_stops(self, state: State, containers: Containers) -> set[Slot]:
+        """Return the slots whose containers were stopped by hand, and reset their restart counters."""
+        stopped = set()
+        for promise in state.promises_of(self._node.node):
+            container = promised_container(state, containers, promise)
+            if self._manual_stops.observe(state, promise, container, partial(self._has_data, state, promise)):
+                self.restart_states[promise.slot] = reset(container)
+                stopped.add(promise.slot)
+        return stopped
 
     def _has_data(self, state: State, promise: Promise, container: Container | None) -> bool:
         service = state.promised(promise)
@@ -414,6 +429,9 @@ class SlotSupervisor:
         restoring = waiting_slots(state, self._node.node)
         for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
+            if promise.slot in self._manual_stops and stated.state is not PromiseState.WITHDRAWN:
+                must_yield = self.handover.must_yield(state, promise.slot)
+                stated = self._manual_stops.reported(state, stated, wake_up, must_yield=must_yield)
             if promise.slot in self._operations.without_data and give_way(state, draft, promise.node, promise.slot):
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
             stated = _with_exposed_ports(state, containers, self.handover.completed(state, view, stated))
@@ -489,7 +507,7 @@ class SlotSupervisor:
             # The promise tells a restarted agent that an operator has paused the container.
             return outcome(replace(promise, boot_epoch=self._node.boot_epoch), container, RestartState(), now)
         if reason or is_frozen:
-            paused = as_paused(promise, self._node.boot_epoch, reason or promise.reason)
+            paused = self.freezer.paused_promise(promise, reason or promise.reason, is_listed=down_since is None)
             is_abandoned = self._node.advertising.is_leaving and not recorded_home_nodes(state, promise.slot)
             return replace(paused, yielding=True) if is_abandoned and uses_data(state, promise.slot) else paused
         if promise.boot_epoch != self._node.boot_epoch:
@@ -503,7 +521,7 @@ class SlotSupervisor:
         if state.take_over and state.effective and not state.is_current(promise):  # Nothing runs, so nothing rolls.
             self.restart_states.pop(promise.slot, None)
             return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
-        is_held = cannot_update(state, view, promise)
+        is_held = cannot_update(state, view, promise) or promise.slot in self._manual_stops
         update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
             return replace(update, yielding=self.handover.must_yield(state, promise.slot))
@@ -538,7 +556,7 @@ class SlotSupervisor:
 
     def _needs_start(self, state: State, promise: Promise, container: Container | None) -> bool:
         """Whether the slot needs a container start: nothing runs, no job has finished, no operation is pending."""
-        if container is not None and self._schedules.is_idle(state, promise):
+        if promise.slot in self._manual_stops or (container is not None and self._schedules.is_idle(state, promise)):
             return False
         is_running = container is not None and container.state is ContainerState.RUNNING
         is_completed = self.restart_states.get(promise.slot, RestartState()).completed
@@ -665,6 +683,7 @@ class SlotSupervisor:
             is_durable = promise.slot in durable_promises
             ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
             ready = ready and promise.slot not in paused and promise.slot not in unwanted
+            ready = ready and promise.slot not in self._manual_stops
             if service is None or not state.is_understood(promise.slot, promise.generation):
                 continue  # Leave a service alone if this version of Gary cannot read its spec.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:

@@ -81,7 +81,8 @@ def current_outcome(state: State, view: ClusterView) -> Outcome:
 
 def _has_failed(state: State, promise: Promise) -> bool:
     is_job = (service := state.promised(promise)) is not None and service.is_job
-    return promise.state is PromiseState.FAILING and (is_job or not promise.once_healthy)
+    is_failing = promise.state is PromiseState.FAILING and not promise.reason_code.is_by_operator
+    return is_failing and (is_job or not promise.once_healthy)
 
 
 def past_outcome(state: State, generation: Generation) -> Outcome:

@@ -31,7 +31,7 @@ from gary.core.deployments.scheduling.rebalancing import Relocation
 from gary.core.deployments.scheduling.suitability import faults_for
 from gary.core.host.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
-from gary.identity import NodeId, service_of
+from gary.identity import NodeId, Slot, service_of
 from gary.problem_codes import ProblemCode, kind_of
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
@@ -244,6 +244,10 @@ def _see_status(state: State) -> str:
     return shell_command("see: gary status {}", state.name)
 
 
+def start_advice(state: State, slot: Slot) -> str:
+    return shell_command("unless a backup is copying its data, run: gary start {}/{}", state.name, service_of(slot))
+
+
 def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> Iterator[Problem]:
     slot, holder = assignment.slot, assignment.holder
     if is_completed_and_unassigned(state, assignment):
@@ -260,6 +264,10 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         restart = shell_command("gary restart {}/{}", state.name, service_of(slot))
         fix = f"wait, and follow it with '{logs}'; only if it makes no progress, run '{restart}'"
         yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix)
+    elif holder.state is PromiseState.FAILING and holder.reason_code is ReasonCode.STOPPED_BY_HAND:
+        yield Problem(
+            holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
+        )
     elif holder.state is PromiseState.FAILING:
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))

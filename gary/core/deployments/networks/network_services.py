@@ -158,7 +158,7 @@ def _is_starting(state: State, promise: Promise) -> bool:
     it time out.
     """
     if promise.state is PromiseState.FAILING:
-        return promise.reason_code is not ReasonCode.PAUSED and state.terminal_status_of(promise) is None
+        return not promise.reason_code.is_by_operator and state.terminal_status_of(promise) is None
     is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED) or promise.reason == NO_LEASE
     return promise.state is PromiseState.STARTING and is_near
 

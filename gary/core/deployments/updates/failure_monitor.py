@@ -106,6 +106,6 @@ def _failure(stated: Promise, restart_state: RestartState) -> str:
     """
     if stated.is_slow_to_start:
         return frozen_text.UNHEALTHY  # The container keeps running, unless the file asks for a rollback.
-    if stated.state is PromiseState.FAILING and stated.reason_code is not ReasonCode.PAUSED:
+    if stated.state is PromiseState.FAILING and not stated.reason_code.is_by_operator:
         return restart_state.reason or (stated.reason if stated.reason_code is ReasonCode.UNHEALTHY else "")
     return restart_state.reason if stated.state is PromiseState.HEALTHY and not restart_state.running else ""
