@@ -19,6 +19,9 @@ class ProblemCode(StrEnum):
     REPLICAS_NOT_SPREAD = "replicas_not_spread"
     DATA_NOT_SERVED = "data_not_served"
     DATA_DAMAGED = "data_damaged"
+    DATA_MISSING = "data_missing"
+    DATA_REPLACED = "data_replaced"
+    DATA_LEFT_BEHIND = "data_left_behind"
     DATA_NOT_REPLICATED = "data_not_replicated"
     DATA_UNREACHABLE = "data_unreachable"
     PROMOTION_NEEDED = "promotion_needed"
@@ -58,6 +61,10 @@ _KINDS: dict[str, ProblemKind] = {
     # The service runs on data that is not what the file asks for.
     ProblemCode.DATA_DAMAGED: ProblemKind(check="replication"),
     ProblemCode.DATA_NOT_REPLICATED: ProblemKind(is_warning=True, check="replication"),
+    ProblemCode.DATA_MISSING: ProblemKind(check="data", is_logged=True),
+    # Only the operator knows whether the former data mattered, and says so with ``gary accept``.
+    ProblemCode.DATA_REPLACED: ProblemKind(degrades=False, is_warning=True, check="data"),
+    ProblemCode.DATA_LEFT_BEHIND: ProblemKind(degrades=False, is_warning=True, check="data"),
     # These say what an operator can do about a replica that has one of the problems above.
     ProblemCode.DATA_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="data"),
     ProblemCode.PROMOTION_NEEDED: ProblemKind(degrades=False, is_warning=True, check="replication"),

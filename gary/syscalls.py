@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -20,6 +21,7 @@ _IN_ATTRIB: Final = 0x4
 _MFD_CLOEXEC: Final = 1
 _CLONE_FILES: Final = 0x400
 _RENAME_EXCHANGE: Final = 2
+_STATX_BTIME: Final = 0x800
 _SYS_PIDFD_OPEN: Final = 434
 """The system call number, which is the same on amd64 and arm64. glibc has a wrapper only since 2.36."""
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
@@ -78,6 +80,19 @@ def syncfs(descriptor: int) -> None:
 def exchange(one: Path, other: Path) -> None:
     """Swap two directory entries atomically. The paths are absolute. It needs glibc 2.28 or musl 1.2.6."""
     _check_errno(_LIBC.renameat2(0, _c_string(one), 0, _c_string(other), _RENAME_EXCHANGE))
+
+
+def birth_time_ns(path: str) -> int:
+    """Return when the file at the absolute ``path`` was created, or 0 if its file system does not record that.
+
+    It needs glibc 2.28 or musl 1.2.5, and returns 0 with older ones.
+    """
+    if not hasattr(_LIBC, "statx"):
+        return 0
+    result = _Opaque()
+    _check_errno(_LIBC.statx(0, _c_string(path), 0, _STATX_BTIME, result))
+    mask, seconds, nanoseconds = struct.unpack_from("=I76xqI", result)
+    return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME else 0
 
 
 def open_inotify() -> int:

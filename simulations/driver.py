@@ -17,6 +17,7 @@ from typing import Any, Final
 from gary.core.agent import Agent
 from gary.core.commands.doctor.host import FREE_BYTES_LOW
 from gary.core.host_checks import StartCanary
+from gary.core.io.directory_requests import InspectDirectories
 from gary.core.io.effects import (
     Alarm,
     CreateContainer,
@@ -73,6 +74,7 @@ from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
 from simulations.clock import Clock
+from simulations.content.directories import inspect_directories
 from simulations.content.host_data import Run
 from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, HungRequest
@@ -512,6 +514,12 @@ class Driver:
             self.transfer_service.ask(host, question, partial(self._answer, host, life, 0.0, number))
             return
         match question:
+            case InspectDirectories():
+                is_away = host.engine.is_down or host.engine_hangs
+                seen = (
+                    IoFailure("the engine is down") if is_away else inspect_directories(host, question, self._clock.now)
+                )
+                self._answer(host, life, LOOK_S, number, seen)
             case SendJoinRequest():
                 self._send_join_request(host, life, number, question)
             case InstallCredentials(credentials):

@@ -52,6 +52,7 @@ GROUPS = {
         "snapshots": "List or remove the snapshots of a replicated service.",
         "move": "Move a service to another host, with its data.",
         "promote": "Start a replicated service from its newest copy.",
+        "accept": "Accept that a replica's data has changed or is gone.",
         "release": "Start a replica on another host, WITHOUT its data.",
         "export-data": "Put a removed application's data back for Docker Compose.",
     },

@@ -22,6 +22,7 @@ from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
 from gary.core.content.manager import ContentManager
+from gary.core.deployments.data.data_gate import DataGate
 from gary.core.deployments.data.retained_records import homes_to_retain
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
@@ -39,6 +40,7 @@ from gary.core.host_checks import EngineChecks, StorageChecks
 from gary.core.io.effects import Effect, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
 from gary.core.key_access import KeyAccess
+from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.messages import Gone
 from gary.core.messaging.outbox import Outbox
 from gary.core.messaging.rpc import Requests
@@ -139,6 +141,7 @@ class Node:
         self.invitations = Invitations(stored.records[Table.TRUST])
         self.tombstones = Tombstones(stored.records[Table.TOMBSTONE])
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
+        self.directories = KnownDirectories(stored.records[Table.DEPLOYMENT], self.persist)
         self.upgrade = Upgrade(stored, is_founded=boot.is_founded)
         self.swim = Swim(
             node=boot.node,
@@ -454,6 +457,12 @@ class Node:
         if writes:
             self.persist(writes)
             self.advertising.publish_soon()
+        self._forget_directories(deployment)
+
+    def _forget_directories(self, deployment: DeploymentId) -> None:
+        """Drop the records of a deployment's directories once no later deploy would return to this host."""
+        if deployment not in self.deployments and all(home.node for home in self.retained_data.of(deployment)):
+            self.directories.save(deployment, {})
 
     def _advertise(self, advertisement: Advertisement) -> None:
         self.perform_swim(self.swim.advertise(advertisement, self.clock.now))
@@ -514,6 +523,9 @@ class Node:
     def burst_factor(self) -> float:
         factor, until = self._burst
         return factor if self.clock.now < until else 1.0
+
+    def data_gate(self, deployment: DeploymentId) -> DataGate | None:
+        return self.deployments[deployment].data_gate if deployment in self.deployments else None
 
     def blank_document(self) -> Document:
         return Document(Replica(self._actor(), MAPS), self.node)
@@ -622,6 +634,7 @@ class Node:
         homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
         data = self.retained_data.remember(deployment, homes)
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
+        self._forget_directories(deployment)
         self.write_upgrade()
         self.advertising.publish()
         self.orphans.look_soon()

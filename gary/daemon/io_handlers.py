@@ -25,6 +25,7 @@ from gary.daemon.resources import HostResources
 from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:
+    from gary.daemon.directory_inspection import DirectoryInspector
     from gary.daemon.notifications import Notifications
     from gary.daemon.projects import HostProjects
 
@@ -84,6 +85,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "CheckReplicationHost": "data.check_replication",
     "TryFeatures": "data.try_features",
     "PrepareMounts": "data.prepare_mounts",
+    "InspectDirectories": "directories.inspect",
     "FindData": "data.find",
     "CountCopied": "data.count_copied",
     "KeepCopies": "data.keep_copies",
@@ -160,6 +162,12 @@ class IoHandlers:
         from gary.daemon import floating_addresses
 
         return floating_addresses
+
+    @cached_property
+    def directories(self) -> DirectoryInspector:
+        from gary.daemon.directory_inspection import DirectoryInspector
+
+        return DirectoryInspector(self.runtimes, self.files, self.data)
 
     @cached_property
     def projects(self) -> HostProjects:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +22,7 @@ from gary.daemon.snapshot_host import SnapshotHost
 from gary.data import paths
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
-from gary.data.live_data import Entry, LiveData, Origin
+from gary.data.live_data import Entry, LiveData, Origin, covers
 from gary.data.snapshots import HeldSnapshot, Store, StoreContents
 from gary.data.store_directory import DATA, StoreDirectory, reading
 from gary.runtime.base import ContainerRuntime, StartRequest
@@ -83,6 +83,16 @@ class LiveHost:
         """Yield the place of ``mount`` in a snapshot, to read during the block. Raises ``DataError`` or ``OSError``."""
         async with self._reading(snapshot) as data:
             yield await asyncio.to_thread((await _entry(data, mount)).path_of, mount)
+
+    async def having(self, stores: Collection[Store], mounts: Collection[DataMount]) -> set[DataMount]:
+        """Return those of ``mounts`` that are in the live data of ``stores``. Raises ``DataError`` or ``OSError``."""
+
+        def find() -> set[DataMount]:
+            entries = (each for store in stores for each in LiveData(self._snapshots.find(store).live / DATA).entries())
+            imported = [each.mount for each in entries if each.stage.is_complete() or each.has_data()]
+            return {mount for mount in mounts if any(covers(outer, mount) for outer in imported)}
+
+        return await asyncio.to_thread(find)
 
     async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """Return the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""

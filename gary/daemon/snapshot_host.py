@@ -96,6 +96,10 @@ class SnapshotHost:
         self._shrinking = self._shrinking or asyncio.create_task(keep_small(self._stores))
         return await asyncio.to_thread(self._stores.open, store)
 
+    def find(self, store: Store) -> StoreDirectory:
+        """Return where a store is or would be, without creating or mounting it. Raises ``DataError``."""
+        return self._stores.find(store)
+
     async def _check_receiving(self) -> None:
         if not self._can_receive:
             await check_receiving()

@@ -1,4 +1,4 @@
-"""Tell whether a path of this host is on a network file system."""
+"""Tell on which file system a path of this host is, and whether that is network storage."""
 
 from __future__ import annotations
 
@@ -12,10 +12,17 @@ _NETWORK_TYPE: Final = re.compile(
 )
 
 
-def is_on_network(path: str, table: Path = Path("/proc/self/mounts")) -> bool:
+_TABLE: Final = Path("/proc/self/mounts")
+
+
+def is_on_network(path: str, table: Path = _TABLE) -> bool:
     """Whether the innermost mount around ``path`` is network storage. Blocks, and raises ``OSError``."""
+    return bool(_NETWORK_TYPE.fullmatch(mount_around(path, table)[1]))
+
+
+def mount_around(path: str, table: Path = _TABLE) -> tuple[str, bytes]:
+    """Return the mount point and the type of the file system on which ``path`` is, or would be. Blocks."""
     entries = (line.split(b" ") for line in table.read_bytes().split(b"\n") if line)
     types = {re.sub(rb"\\(\d{3})", lambda code: bytes([int(code[1], 8)]), entry[1]): entry[2] for entry in entries}
     real = Path(os.path.realpath(path))
-    innermost = next((types[point] for point in map(bytes, (real, *real.parents)) if point in types), b"")
-    return bool(_NETWORK_TYPE.fullmatch(innermost))
+    return next(((str(each), types[bytes(each)]) for each in (real, *real.parents) if bytes(each) in types), ("", b""))

@@ -712,7 +712,7 @@ class DockerRuntime:
     def projects(self) -> DockerProjects:
         from gary.runtime.docker_projects import DockerProjects
 
-        return DockerProjects(self._connection, self._previous_volumes, is_remote=self._is_remote)
+        return DockerProjects(self._connection, self._previous_volumes, self.data_root, is_remote=self._is_remote)
 
     async def remove_volume(self, name: str) -> None:
         # Remove one at a time, and only existing volumes: Podman treats an unknown name as a prefix of another name.

@@ -10,12 +10,21 @@ from ipaddress import ip_network
 from posixpath import normpath
 from typing import Any, Final
 
+from gary.data.base import DataKind, DataMount
 from gary.identity import service_of
 from gary.runtime import docker_api as api
 from gary.runtime.base import ContainerState, VolumeLabels
 from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
-from gary.runtime.docker_volumes import ADOPTION_PREFIX, Entry, volume_labels
+from gary.runtime.docker_volumes import (
+    ADOPTION_PREFIX,
+    Entry,
+    owner_of,
+    plain_path,
+    reusable_volumes,
+    slot_filters,
+    volume_labels,
+)
 from gary.runtime.errors import StartRefused, StopFailed
 from gary.runtime.other_containers import (
     COMPOSE_PROJECT,
@@ -26,6 +35,7 @@ from gary.runtime.other_containers import (
     parse_container,
     parse_mounts,
 )
+from gary.runtime.projects import VolumePath
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Service
 from gary.transfer.image_identity import source_of
@@ -37,13 +47,17 @@ _POLICY_THAT_STAYS_STOPPED: Final = {"always": "unless-stopped", "on-failure": "
 
 
 class DockerProjects:
-    """``previous`` is the runtime's record of the anonymous volumes that each slot's previous container had."""
+    """``previous`` is the runtime's record of the anonymous volumes that each slot's previous container had.
+
+    ``root`` is the engine's directory.
+    """
 
     def __init__(
-        self, connection: Connection, previous: Mapping[VolumeLabels, dict[str, str]], *, is_remote: bool
+        self, connection: Connection, previous: Mapping[VolumeLabels, dict[str, str]], root: str, *, is_remote: bool
     ) -> None:
         self._connection = connection
         self._previous = previous
+        self._root = root
         self._is_remote = is_remote
 
     async def survey(self) -> EngineSurvey:
@@ -72,6 +86,39 @@ class DockerProjects:
                 if container.is_in_stack:
                     fix = shell_command("docker stack rm {}", application)
                 raise StartRefused(f"the container {container.name} writes to the same data; to stop it, run: {fix}")
+
+    async def locate(
+        self, application: str, names: Sequence[str], anonymous: Mapping[VolumeLabels, Mapping[str, str]]
+    ) -> Mapping[DataMount, VolumePath]:
+        volumes = await self._connection.volumes()
+        wanted = {DataMount(DataKind.VOLUME, name, ""): name for name in names}
+        for slot, known in anonymous.items():
+            own = await self._anonymous_volumes(slot, application, known, volumes)
+            wanted |= {DataMount(DataKind.ANONYMOUS, target, slot.slot): name for target, name in own.items()}
+        with self._connection.translated():
+            paths = {str(volume["Name"]): plain_path(volume) for volume in volumes}
+        return {
+            mount: VolumePath(
+                paths.get(name, f"{self._root}/volumes/{name}"), name in paths, name if mount.slot else ""
+            )
+            for mount, name in wanted.items()
+            if paths.get(name) != ""
+        }
+
+    async def _anonymous_volumes(
+        self, slot: VolumeLabels, application: str, known: Mapping[str, str], volumes: Sequence[Entry]
+    ) -> Mapping[str, str]:
+        containers = await self._connection.containers(all=True, filters=slot_filters(slot))
+        with self._connection.translated():
+            labelled = reusable_volumes(slot, volumes, (), {})
+            found = reusable_volumes(slot, volumes, containers, self._previous.get(slot, {}))
+            unlabelled = {volume["Name"] for volume in volumes if owner_of(volume) is None}
+            running = [api.anonymous_mounts(each) for each in containers if (own := _of_gary(each)) and own.is_running]
+        kept = ((target, name) for target, name in known.items() if found.get(target, name) == name)
+        await self.adopt(
+            slot, application, {at: name for at, name in kept if name in unlabelled and at not in labelled}
+        )
+        return running[0] if running else {**known, **found}
 
     async def adopt(self, slot: VolumeLabels, application: str, volumes: Mapping[str, str]) -> None:
         for target, name in volumes.items():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import secrets
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,14 +14,12 @@ from gary.data.errors import DataError
 from gary.runtime.base import LABEL_CONFINED, VolumeLabels
 from gary.runtime.docker_api import LABEL_DEPLOYMENT, is_anonymous, summary_of
 from gary.runtime.docker_connection import Connection
-from gary.runtime.docker_volumes import Entry, owner_of, reusable_volumes, volume_labels
+from gary.runtime.docker_volumes import Entry, owner_of, plain_path, reusable_volumes, volume_labels
 from gary.runtime.errors import EngineUnavailable
 from gary.runtime.volume_store import ContainerMount, EngineStorage, StoredVolume
 from gary.spec import Mount
 
 _STOPPED: Final = ("created", "configured", "initialized", "exited", "stopped", "dead")
-_OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
-"""The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
 _HOLD_IMAGE: Final = "localhost/gary-hold:empty"
 """An image without files. A service's own image could add volumes to a container, or copy files into one."""
 _HOLD_ATTEMPTS: Final = 5
@@ -157,9 +154,7 @@ def _hold_settings(volume: str) -> dict[str, object]:
 
 
 def _stored(volume: Entry) -> StoredVolume:
-    options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
-    is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
-    labels, path = volume.get("Labels") or {}, str(volume["Mountpoint"]) if is_plain else ""
+    labels, path = volume.get("Labels") or {}, plain_path(volume)
     return StoredVolume(path, str(labels.get(LABEL_DEPLOYMENT) or ""), _bound_path(volume), LABEL_CONFINED in labels)
 
 

@@ -41,13 +41,15 @@ LABEL_APPLICATION: Final = "gary.application"
 LABEL_TARGET: Final = "gary.target"
 ADOPTION_PREFIX: Final = "gary.adopted."
 """A volume's labels cannot change. So an empty volume with this prefix has those of one that Compose has created."""
+_OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
+"""The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
 _NAMED_BY_0_1: Final = re.compile(r"([a-z0-9][a-z0-9-]*)_[a-zA-Z0-9]")
 
 Entry = Mapping[str, Any]
 """The engine's JSON description of one volume or container."""
 
 
-def slot_filters(labels: Labels) -> dict[str, list[str]]:
+def slot_filters(labels: Labels | VolumeLabels) -> dict[str, list[str]]:
     """Return the Docker label filters that match the containers of the same replica on the same node."""
     return {
         "label": [
@@ -195,6 +197,13 @@ def owner_of(entry: Entry) -> VolumeLabels | None:
     values = [found.get(name) for name in (LABEL_DEPLOYMENT, LABEL_SLOT, LABEL_NODE)]
     valid = [value for value in values if isinstance(value, str) and value]
     return VolumeLabels(*valid) if len(valid) == len(values) else None
+
+
+def plain_path(volume: Entry) -> str:
+    """Return the volume's directory, or an empty string if it has a driver or driver options."""
+    options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
+    is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
+    return str(volume["Mountpoint"]) if is_plain else ""
 
 
 def _target_of(volume: Entry) -> str:

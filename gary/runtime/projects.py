@@ -3,11 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
+from gary.data.base import DataMount
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey
 from gary.spec import Service
+
+
+@dataclass(frozen=True, slots=True)
+class VolumePath:
+    """Where a volume is on the engine's host, or where it would be."""
+
+    path: str
+    exists: bool = True
+    anonymous_name: str = ""
 
 
 class Projects(Protocol):
@@ -15,6 +26,15 @@ class Projects(Protocol):
 
     async def survey(self) -> EngineSurvey:
         """Return all containers, running or not, and all named volumes."""
+
+    async def locate(
+        self, application: str, names: Sequence[str], anonymous: Mapping[VolumeLabels, Mapping[str, str]]
+    ) -> Mapping[DataMount, VolumePath]:
+        """Find named volumes, and the anonymous ones that each slot's next container would get.
+
+        Those with a driver or driver options are left out. ``anonymous`` has the volumes that the slots had before, by
+        mount path. One that has lost the record of its ``adopt`` is adopted again.
+        """
 
     async def adopt(self, slot: VolumeLabels, application: str, volumes: Mapping[str, str]) -> None:
         """Let the later containers of ``slot`` use these anonymous volumes, which are given by mount path."""

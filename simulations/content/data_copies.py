@@ -166,6 +166,7 @@ class DataCopies:
                 set_aside.append(f"{key}.replaced")
             data.contents[key], data.owners[key] = contents, staged.request.owner.deployment
             data.received[key] = request.copy
+            data.replaced[key] += 1
             if key in staged.imprints:
                 host.files.own[key] = staged.imprints[key]
             yield STEP_S  # The agent may die between two volumes.

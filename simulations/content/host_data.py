@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -72,6 +73,7 @@ class HostData:
     - ``received``: for data that a switch has put in place, the ID of the copy. ``set_aside``: what it replaced.
     - ``held``: the slots whose volumes may stay protected from a prune, with their deployments.
     - ``stores``: the replicated data. ``snapshot_offers``: its tickets, each with the agent's ``life``.
+    - ``replaced``: how often each has become another directory. ``disks``: the paths that are mount points.
     - ``requests``: the request with which each container was created, and ``runs``: its latest run, by container ID.
     """
 
@@ -87,6 +89,8 @@ class HostData:
     snapshot_offers: dict[str, tuple[OfferSnapshot, int]] = field(default_factory=dict)
     requests: dict[str, StartRequest] = field(default_factory=dict)
     runs: dict[str, Run] = field(default_factory=dict)
+    replaced: Counter[str] = field(default_factory=Counter)
+    disks: set[str] = field(default_factory=set)
 
     def live(self, store: Store) -> Tree | None:
         return self.stores[store].live if store in self.stores else None

@@ -266,6 +266,7 @@ class SnapshotStores:
                 raise ContentFailed(f"cannot export {key}")
         data.set_aside += [data.contents[key] for key in live.contents if key in data.contents]
         data.contents.update(live.contents)
+        data.replaced.update(live.contents.keys())
         data.owners.update(dict.fromkeys(live.contents, request.store.deployment))
         host.files.own.update(live.imprints)
 

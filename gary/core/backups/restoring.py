@@ -151,14 +151,16 @@ class Restorer:
         here, supervisor = self._node, deployment.slot_supervisor
         while not (supervisor.have_stopped(self._slots) and are_settled(here, deployment, self._slots)):
             await job.tasks.sleep(STOP_POLL_S)
-        if not parts:
-            return ()
         owner = owner_of(self._node, deployment, sorted({*self._slots, *(part.slots[0] for part in parts)}))
+        if not parts:
+            deployment.data_gate.restored(owner.services)
+            return ()
         await job.tasks.io(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
         job.step = "restoring its data from a backup"
         await job.tasks.io(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
         self._has_switched = True
         set_aside = await job.tasks.io(SwitchToCopy(job.id))
+        deployment.data_gate.restored(owner.services)
         job.step = "moving its data into replicated storage"
         for group in groups_with(here, deployment, self._slots):
             await import_restored(job, group, owner, tuple(found.mount for found in data))

@@ -136,7 +136,8 @@ class SlotBackup:
     async def _find(self, local: Sequence[Slot], snapshot: HeldSnapshot | None) -> list[PlannedPart]:
         deployment, slots = self._deployment, [slot for slot in self.slots if slot in local]
         owner, mounts = owner_of(self._node, deployment, local), data_mounts(deployment.state, slots)
-        data = await self.job.tasks.io(FindData(owner, mounts, may_be_shared=True, snapshot=snapshot))
+        request = FindData(owner, mounts, may_be_shared=True, snapshot=snapshot)
+        data = await deployment.data_gate.read(owner_of(self._node, deployment, slots).services, request)
         return plan_parts(deployment.state, local, slots, data, snapshot)
 
     async def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> None:

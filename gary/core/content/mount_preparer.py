@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -13,11 +13,11 @@ from gary.core.deployments.data.initial_contents import enclosing_mounts, seedab
 from gary.core.deployments.data.missing_mount_directories import creatable, excluded_directories
 from gary.core.deployments.documents.state import State
 from gary.data.base import DataKind
-from gary.identity import DeploymentId, Slot, service_of
-from gary.runtime.base import StartRequest
+from gary.identity import DeploymentId, Slot, is_one_off, service_of
+from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, RuntimeName, Service
 from gary.spec.files import shown_path
-from gary.spec.host_data import has_initial_contents, is_within
+from gary.spec.host_data import has_initial_contents, host_sources, is_within
 from gary.spec.limits import CREATE_HOST_PATH
 
 RETRY_S = 30.0
@@ -66,15 +66,62 @@ class MountPreparer:
         }
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
-        """Prepare a container's mounts, then create or start it. The result is reported to its deployment."""
+        """Check a container's data, prepare its mounts, then create or start it. Its deployment gets the result.
+
+        A creation is checked too, because the engine then creates missing volumes, and fills them from the image.
+        """
         here, labels = self._node, request.labels
-        operate = partial(here.engines.launch, only_creates=only_creates)
+        deployment, slot = here.deployments[labels.deployment], labels.slot
+        state = deployment.local_state
+
+        def ended(reason: str) -> None:
+            if here.deployments.get(labels.deployment) is not deployment:
+                return
+            if only_creates:
+                deployment.created(slot, reason, here.clock.now)
+            else:
+                deployment.operated(slot, None, reason, here.clock.now)
+
+        def if_wanted(step: Callable[[StartRequest], None], current: StartRequest) -> None:
+            is_unchanged = labels.deployment in here.deployments and deployment.local_state is state
+            if is_unchanged or self._is_promised(labels):
+                step(current)
+            else:
+                ended("")  # The container is no longer wanted, which must not count as a failure of its successor.
+
+        def operate(prepared: StartRequest) -> None:
+            if not only_creates:
+                deployment.data_gate.starting(slot, request.service)
+            here.engines.launch(runtime, prepared, only_creates=only_creates)
+
+        def prepare(checked: StartRequest) -> None:
+            self._prepare(runtime, checked, partial(if_wanted, operate), ended, only_creates=only_creates)
+
+        def refused(reason: str) -> None:
+            """A replica waits for its data, which must not use up its restarts."""
+            waits = not only_creates and not is_one_off(slot) and deployment.data_gate.lack(slot, request.service)
+            ended("" if waits else reason)
+
+        deployment.data_gate.check({slot: request.service}, partial(if_wanted, prepare, request), refused)
+
+    def _prepare(
+        self,
+        runtime: str,
+        request: StartRequest,
+        operate: Callable[[StartRequest], None],
+        failed: Callable[[str], None],
+        *,
+        only_creates: bool,
+    ) -> None:
+        here, labels = self._node, request.labels
         deployment = here.deployments[labels.deployment]
-        request, new = _with_live_directories(request, self._creatable(deployment.local_state, request))
+        given_up = deployment.data_gate.given_up_paths(labels.slot, request.service)
+        absolute = ((path, "/") for path in given_up if path in host_sources(request.service))
+        request, new = _with_live_directories(request, (*self._creatable(deployment.local_state, request), *absolute))
         service = request.service
         # That runtime rejects mounts with its own error.
         if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
-            operate(runtime, request)
+            operate(request)
             return
         outer = enclosing_mounts(deployment.local_state, here.node, labels.slot, service)
 
@@ -84,25 +131,16 @@ class MountPreparer:
 
         def ended(reason: str) -> None:
             clear_progress()
-            if here.deployments.get(labels.deployment) is not deployment:
-                return
-            if only_creates:
-                deployment.created(labels.slot, reason, here.clock.now)
-            else:
-                deployment.operated(labels.slot, None, reason, here.clock.now)
+            failed(reason)
 
         def prepared(mounts: tuple[Mount, ...]) -> None:
             clear_progress()
-            is_kept = any(promise.slot == labels.slot for promise in deployment.local_state.promises_of(here.node))
-            if is_kept and labels.fingerprint in self._promised(labels.deployment):
-                operate(runtime, replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
-            else:
-                ended("")  # The container is no longer wanted, which must not count as a failure of its successor.
+            operate(replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
 
         self._is_in_use, self._kept = True, None
         self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
         sources = seedable(deployment.local_state, here.node, labels.slot, service).union(
-            mount.source for mount in outer
+            (mount.source for mount in outer), given_up
         )
         if only_creates:  # The previous container may still be writing.
             to_prepare = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
@@ -183,6 +221,12 @@ class MountPreparer:
             self._launched.pop(id, None)
         present = (container.labels.fingerprint for container in self._node.engines.containers(id))
         return frozenset((*self._promised(id), *self._launched.get(id, ()), *present))
+
+    def _is_promised(self, labels: Labels) -> bool:
+        if labels.fingerprint not in self._promised(labels.deployment):
+            return False
+        own = self._node.deployments[labels.deployment].local_state.promises_of(self._node.node)
+        return any(promise.slot == labels.slot for promise in own)
 
     def _promised(self, id: DeploymentId) -> set[str]:
         """Return the configuration fingerprints of this node's replicas of a deployment, and of their replacements."""

@@ -27,11 +27,12 @@ from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import IoFailure, IoRequests
 from gary.core.key_access import KeyAccess
+from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.stored.enrolment import Enrolment
 from gary.core.upgrade import Upgrade
-from gary.data.snapshots import ReplicatedMounts
+from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Attachment, Container, StartRequest
 from gary.spec import Service
@@ -153,6 +154,13 @@ class ContentProvider(Protocol):
         """Schedule a check of the images and files that the deployment needs, because they may have changed."""
 
 
+class DiskCheck(Protocol):
+    """Looks at one deployment's data on this host, and evaluates the deployment when what it finds changes."""
+
+    def lack(self, slot: Slot, service: Service) -> MissingContent | None:
+        """Return the data that the last look has not found for a container, if any."""
+
+
 class BackupRunner(Protocol):
     """Performs this node's steps of backups and restores."""
 
@@ -208,6 +216,9 @@ class Replicator(Protocol):
     def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
         """Whether this node keeps the slot's data, although the document still places it on another node."""
 
+    def live_stores(self, deployment: DeploymentId) -> tuple[Store, ...]:
+        """Return the stores in which this node may have live data."""
+
     def has_unlisted_copy(self, deployment: DeploymentId) -> bool:
         """Whether this node has a copy from before a removal, and no home has resumed its group yet."""
 
@@ -251,6 +262,7 @@ class MemberNode(Protocol):
     enrolment: Enrolment
     upgrade: Upgrade
     retained_data: RetainedData
+    directories: KnownDirectories
     key_access: KeyAccess
 
     @property
@@ -290,6 +302,9 @@ class MemberNode(Protocol):
 
     @property
     def addresses(self) -> FloatingAddresses: ...
+
+    def data_gate(self, deployment: DeploymentId) -> DiskCheck | None:
+        """Return the deployment's gate, or None if this node has dropped the deployment."""
 
     def next_number(self) -> int:
         """Return a number that is unique within this process, for use as a message or request id."""

@@ -181,6 +181,11 @@ class Engines:
             self._operations[number] = PendingOperation(deployment, slot, runtime, container.id)
             self._emit([StopContainer(number, runtime, container.id, grace_s)])
 
+    def starting(self, deployment: DeploymentId) -> list[Slot]:
+        """Return the deployment's slots whose containers an engine is starting."""
+        pending = (each for each in self._operations.values() if each.deployment == deployment)
+        return [each.slot for each in pending if not each.container_id and not each.only_creates]
+
     def is_being_stopped(self, container: Container) -> bool:
         return any(operation.container_id == container.id for operation in self._operations.values())
 

@@ -65,7 +65,7 @@ class Planner:
     async def _measure(self, deployment: Deployment, move: DataMove, to: NodeId) -> DataMove:
         request = FindData(owner_of(self._node, deployment, move.slots), data_mounts(deployment.state, move.slots))
         try:
-            data = await self._node.tasks.io(request)
+            data = await deployment.data_gate.read(request.owner.services, request)
         except TaskFailed as error:
             raise _refused(move, error.message) from error
         if not data:

@@ -97,7 +97,7 @@ class Sender:
             offered(None)
         else:
             request = OfferData(move.id, owner_of(here, deployment, move.slots), move.data, is_final, ticket_owner)
-            here.questions.ask(request, offered, failed)
+            deployment.data_gate.read(request.owner.services, request).then(offered, failed)
 
     def _record(self, deployment: Deployment, move: DataMove, after: After | None = None) -> None:
         here, draft = self._node, deployment.document.draft()

@@ -117,6 +117,8 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
     match problem.code:
         case ProblemCode.UPDATE_FAILED:
             yield Alert(_about(Kind.UPDATE, id, problem.item), title, problem.cause, action, ROLLBACK_S)
+        case ProblemCode.DATA_REPLACED | ProblemCode.DATA_LEFT_BEHIND:
+            yield Alert(_about(Kind.OTHER_DATA, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
         case ProblemCode.JOB_FAILED:
             yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
         case ProblemCode.REPLICAS_NOT_SPREAD:

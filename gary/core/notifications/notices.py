@@ -44,6 +44,7 @@ class Kind(StrEnum):
     UNSERVED = "unserved"
     DEGRADED = "degraded"
     DAMAGED = "damaged"
+    OTHER_DATA = "other-data"
     UNREPLICATED = "unreplicated"
     LATE = "late"
     UPDATE = "update"

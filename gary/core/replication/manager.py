@@ -274,6 +274,9 @@ class ReplicationManager:
             return MissingContent("another node has taken over its replicated data")
         return None if group is None else group.reason_to_wait(slot, addresses)
 
+    def live_stores(self, deployment: DeploymentId) -> tuple[Store, ...]:
+        return tuple(each.local.saved.store for each in self.groups(deployment).values() if each.local.voter.live)
+
     def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
         spec = group_with(state, slot)
         local = None if spec is None else self.groups(deployment)[spec.id].local

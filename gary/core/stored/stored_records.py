@@ -21,6 +21,9 @@ The records, by table and name:
     deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
                  homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname], ...]: leftover volumes of
                                     a deployment that this node no longer holds (``retained_data``)
+                 directories/<deployment>
+                                    [[key, instance, identity, disk_hash, has_data, slot, target, volume], ...]: where
+                                    this host has seen the deployment's data (``known_directories``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>
@@ -47,7 +50,7 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
-_NOTICES = "notices"
+_NOTICES, _DIRECTORIES = "notices", "directories/"
 _HOMES, _FAILURE, _GROUP = "homes/", "failure/", "group/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
@@ -238,6 +241,21 @@ def put_homes(deployment: DeploymentId, homes: Iterable[HomeFields]) -> Write:
 
 def drop_homes(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, _HOMES + deployment)
+
+
+def read_directories(records: Records) -> Iterator[tuple[DeploymentId, str, tuple[str, str, str, bool, str, str, str]]]:
+    """Yield the deployment, the key and the fields of each ``KnownDirectory``."""
+    for deployment, raw in _under(_DIRECTORIES, records):
+        entries = unpack_or_none(raw)
+        for entry in entries if isinstance(entries, list) else ():
+            match entry:
+                case [str(key), str(instance), str(id), str(disk), bool(has_data), str(slot), str(at), str(name), *_]:
+                    yield deployment, key, (instance, id, disk, has_data, slot, at, name)
+
+
+def put_directories(deployment: DeploymentId, entries: Sequence[object]) -> Write:
+    name = _DIRECTORIES + deployment
+    return _put(Table.DEPLOYMENT, name, entries) if entries else DeleteRecord(Table.DEPLOYMENT, name)
 
 
 def read_groups(records: Records) -> Iterator[tuple[DeploymentId, str, bytes]]:

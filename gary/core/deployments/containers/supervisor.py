@@ -452,8 +452,6 @@ class SlotSupervisor:
             if stated != promise:
                 draft.promise(stated)
                 self._log_state_change(state, promise, stated)
-                if stated.once_healthy and not promise.once_healthy:
-                    self._log_volumes_left_behind(state, containers, stated)
                 if self._has_failed_permanently(state, view, promise, stated):
                     draft.record_failure(stated.generation, stated.slot)
             if is_scheduled(state, promise):
@@ -636,14 +634,6 @@ class SlotSupervisor:
             self._node.events.tell(
                 "promise", message, deployment=state.name, slot=stated.slot, state=stated.state.value
             )
-
-    def _log_volumes_left_behind(self, state: State, containers: Containers, promise: Promise) -> None:
-        """Log an event if the slot moved to this node and its anonymous volumes stayed on the previous host."""
-        before = [p for p in state.by_slot[promise.slot] if p.node != promise.node and p.once_healthy]
-        if before and any(c.anonymous_volumes for c in containers.get(promise.slot, ())):
-            names = " and ".join(sorted(self._node.cluster.display_name(p.node) for p in before))
-            message = f"the anonymous volumes on {names} were not moved to the replica's new host"
-            self._node.events.tell("volumes", message, deployment=state.name, slot=promise.slot)
 
     def _has_failed_permanently(self, state: State, view: ClusterView, before: Promise, stated: Promise) -> bool:
         """Whether this node has just given up the slot because its container keeps failing.

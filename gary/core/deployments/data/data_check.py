@@ -31,7 +31,9 @@ def missing_data(
 def misplaced_data(
     here: MemberNode, id: DeploymentId, state: State, slot: Slot, service: Service
 ) -> MissingContent | None:
-    """The part of ``missing_data`` that the document decides."""
+    """The part of ``missing_data`` that the document and the last look at the disk decide."""
+    if (gate := here.data_gate(id)) and (lack := gate.lack(slot, service)):
+        return lack
     if not service.mounts or not index_of(slot).isdecimal() or not (names := state.locations.names_used(service)):
         return None
     locations, name_of = state.locations, here.cluster.display_name

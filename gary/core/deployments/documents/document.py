@@ -19,6 +19,7 @@ network. The facts are decoded into a ``state.State``.
   breaks/<node>, carried/<node>/...      see ``facts``; only by <node>
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
+  findings/<node>                        see ``data_findings``; only by <node>
   hostnames/<node>/<slot>                see ``hostname_records``; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
   redeployed/<node>/<instance>/<slot>    a copy of the home record, see ``Draft.settle``; only by <node>
@@ -56,6 +57,7 @@ from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data import backup_records
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.data.data_findings import DataFinding, decode_findings, encode_findings
 from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import (
     DataMove,
@@ -75,6 +77,7 @@ from gary.core.deployments.documents.document_entries import (
     CARRIED,
     ENDINGS,
     EPOCH,
+    FINDINGS,
     FORMATS,
     GROUPS,
     GUESTS,
@@ -311,6 +314,9 @@ class Draft:
     def record_hostname(self, record: HostnameRecord) -> None:
         assert record.node == self._node
         self._writes[HOSTNAMES, f"{record.node}/{record.slot}"] = _pack([record.turn, record.name])
+
+    def record_findings(self, findings: Sequence[DataFinding]) -> None:
+        self._writes[FINDINGS, self._node] = _pack(encode_findings(findings))
 
     def locate(self, claim: Location) -> None:
         key = hashlib.blake2b(_pack([self._instance, claim.name, claim.index]), digest_size=8).hexdigest()
@@ -566,6 +572,7 @@ class Document:
             numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, _unpack(raw)))),
             homes=_latest_homes([*registers(HOMES, _home), *registers(REDEPLOYED, _copy_of_home)]),
             hostname_records=tuple(registers(HOSTNAMES, _hostname)),
+            data_findings=tuple(each for found in registers(FINDINGS, _findings) for each in found),
             located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
             take_overs=tuple(registers(TAKE_OVERS, lambda key, raw: decode_take_over(_unpack(raw)))),
@@ -760,6 +767,10 @@ def _hostname(key: str, raw: bytes) -> HostnameRecord:
     if not is_hostname(name):
         raise ValueError("invalid hostname record: expected a hostname")
     return HostnameRecord(_node(node), _slot(slot), _count(turn), name)
+
+
+def _findings(key: str, raw: bytes) -> tuple[DataFinding, ...]:
+    return decode_findings(_node(key), _unpack(raw))
 
 
 def _location(key: str, raw: bytes) -> Location:

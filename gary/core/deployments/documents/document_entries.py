@@ -19,6 +19,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/<kind>/<node>/...           a fact of a newer kind; written only by <node>
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/homes/<node>/<slot>         the slot's data is on <node>
+  meta/findings/<node>             what <node> has found wrong with the data on its host
   meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
   meta/redeployed/<node>/<instance>/<slot>
@@ -78,6 +79,7 @@ STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
 ADDRESSES = "addresses"
 BACKUPS = "backups"
 ENDINGS = "endings"
+FINDINGS = "findings"
 FORMATS = "formats"
 GROUPS = "groups"
 GUESTS = "guests"

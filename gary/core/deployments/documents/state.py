@@ -15,6 +15,7 @@ from itertools import islice
 from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.data.take_over_records import TakeOver, unfinished
@@ -240,6 +241,7 @@ class State:
     holds: tuple[AddressHold, ...] = ()
     hostname_records: tuple[HostnameRecord, ...] = ()
     take_overs: tuple[TakeOver, ...] = ()
+    data_findings: tuple[DataFinding, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:

@@ -24,7 +24,7 @@ class ProblemLog:
     def consider(self, id: DeploymentId, state: State, view: ClusterView, wake_up: WakeUp) -> None:
         paths, groups = self._node.cluster.paths, [each for each in self._node.replicator.health(id) if each.failure]
         may_have_any = paths or groups or view.faults or view.unreachable or view.entries or state.runs
-        if not (self._logged or may_have_any or state.address_users):
+        if not (self._logged or may_have_any or state.address_users or state.data_findings):
             return
         from gary.core.deployments.health.problems import problems
 

@@ -111,6 +111,7 @@ def problems(
         *_of_ports(state, view, paths),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
+        *_of_findings(state, view),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
@@ -240,6 +241,31 @@ def _of_runs(state: State, view: ClusterView, now_s: float) -> Iterator[Problem]
             )
 
 
+def _of_findings(state: State, view: ClusterView) -> Iterator[Problem]:
+    for each in (each for each in state.data_findings if each.node in view.alive and not state.is_gone(each.node)):
+        name, accept = f"{state.name}/{each.slot}", shell_command("gary accept {}/{}", state.name, each.slot)
+        match each.code:
+            case ProblemCode.DATA_MISSING:
+                title = f"the data of {name} is missing"
+                fix = (
+                    f"mount or restore it, and {each.slot} starts by itself; to start without it, run: {accept} --empty"
+                )
+            case ProblemCode.DATA_REPLACED:
+                title, fix = f"the data of {name} was replaced", f"check the data; if it is right, run: {accept}"
+            case ProblemCode.DATA_LEFT_BEHIND:
+                title = f"{name} has started without its anonymous volumes"
+                fix = f"copy what you need from there, and give such volumes a name in the file; then run: {accept}"
+            case _:
+                continue  # A later version has found it.
+        yield Problem(each.node, each.code, each.cause, fix, title, each.slot)
+
+
+def _has_finding(state: State, promise: Promise) -> bool:
+    """Whether a finding of the promise's node already gives its reason, which may be shortened."""
+    causes = (each.cause for each in state.data_findings if each.node == promise.node)
+    return bool(promise.reason) and any(cause.startswith(promise.reason) for cause in causes)
+
+
 def _see_status(state: State) -> str:
     return shell_command("see: gary status {}", state.name)
 
@@ -268,7 +294,7 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         yield Problem(
             holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
         )
-    elif holder.state is PromiseState.FAILING:
+    elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
 

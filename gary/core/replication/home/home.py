@@ -349,7 +349,7 @@ class Home:
         elif saved.stage is Stage.IMPORTING:
             if group.spec is not None and group.has_stopped():
                 request = ImportData(saved.store, group.owner, group.mounts)
-                group.store.change(request, self._prepared)
+                group.store.change(request, self._imported)
         elif saved.stage is Stage.STARTING:
             if group.has_stopped() and saved.start_from is not None and not self.data_failure():
                 group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
@@ -363,6 +363,10 @@ class Home:
                 operation.advance()
             if group.voter.is_home:
                 self._take_due_snapshot()
+
+    def _imported(self) -> None:
+        self._group.deployment.data_gate.look()  # It must forget the originals before an export replaces them.
+        self._prepared()
 
     def _prepared(self) -> None:
         group = self._group

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io.io_requests import IoRequest
-from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot
+from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot, ReserveSpace
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
 from gary.data.snapshots import LIVE, Store, StoreContents
@@ -181,7 +182,14 @@ class LocalStore:
         if self.is_ready_for(kind):
             self.running = kind
             self.may_have_imported |= kind is ImportData
-            self._node.questions.ask(request, succeeded, failed)
+            self._perform(request, succeeded, failed)
+
+    def _perform(self, request: IoRequest[T], succeeded: Callable[[T], None], failed: Callable[[str], None]) -> None:
+        perform = partial(self._node.questions.ask, request, succeeded, failed)
+        if isinstance(request, ReserveSpace | ImportData):  # An import would take missing data for a new volume.
+            self._node.deployments[request.store.deployment].data_gate.check(request.owner.services, perform, failed)
+        else:
+            perform()
 
     def record_failure(self, kind: type, reason: str, first_pause_s: float = RETRY_S) -> None:
         now, (_, pause_s) = self._node.clock.now, self._retries.get(kind, (0.0, 0.0))

@@ -1,0 +1,39 @@
+"""``gary accept``: let a replica continue with the data that it has now."""
+
+from typing import Annotated
+
+import typer
+
+from gary import operations as ops
+from gary.cli.options import AsJson, client, split_slot
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_json, print_stdout, progress_message
+
+
+@subcommand("gary accept shop/cache/1", "gary accept shop/db/1 --empty")
+def accept(
+    context: typer.Context,
+    slot: Annotated[str, typer.Argument(metavar="APP/SERVICE/INDEX", help="Replica, such as shop/db/1.")],
+    empty: Annotated[
+        bool, typer.Option("--empty", help="Also let the replica start WITHOUT the data that is missing.")
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Accept that a replica's data has changed or is gone.
+
+    This ends the problem that 'gary status' reports when a replica's directory was replaced, or when it has started on
+    another host without its anonymous volumes. Nothing is deleted.
+
+    A replica whose data is missing waits, and starts by itself when the data is back. If the data is lost for good,
+    use 'gary restore', or add --empty. The replica keeps its other volumes.
+    """
+    app, name = split_slot(slot)
+    with progress_message("looking at the data"):
+        answer = client(context).call(ops.ACCEPT, app=app, slot=name, empty=empty)
+    if as_json:
+        print_json(answer)
+        return
+    for each in answer["accepted"]:
+        print_stdout(f"accepted on {answer['node_name']}: {each['cause']}")
+    if not answer["accepted"]:
+        print_stdout(f"{app}/{answer['slot']} has no problem with its data on {answer['node_name']}")

@@ -1,0 +1,54 @@
+"""Handles ``gary accept``, which ends the problems about missing, replaced or abandoned data of a service."""
+
+from __future__ import annotations
+
+from gary import operations as ops
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.peers import forward
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.slot_names import find_slot
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.data_places import where
+from gary.core.deployments.deployment import Deployment
+from gary.errors import CommandError, ErrorCode
+from gary.problem_codes import ProblemCode
+
+
+async def accept(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Pass the command to the host with the replica's data, which alone has looked at it."""
+    check_not_expelled(here)
+    state, names = deployment.state, here.cluster.display_name
+    service, _, replica = command["slot"].partition("/")
+    slot = find_slot(state, deployment.view(), names, service, replica)
+    reporting = (each.node for each in state.data_findings if each.slot == slot)
+    nodes = (*reporting, *where(state, slot), *(each.node for each in state.active_promises.get(slot, ())))
+    if not nodes:
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
+    if (node := next((each for each in nodes if each in here.cluster.alive), None)) is None:
+        hint = "bring that host back; if it is lost for good, see 'gary release --help'"
+        raise CommandError(ErrorCode.CONFLICT, f"cannot reach {names(nodes[0])}, which has the data of {slot}", hint)
+    arguments = {"slot": slot, "empty": command.has_flag("empty")}
+    hint = f"check that {names(node)} runs Gary 0.17.0 or later"
+    return await forward(here, deployment, node, ops.ACCEPT_FINDINGS, arguments, hint)
+
+
+async def accept_findings(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    gate, slot = deployment.data_gate, command["slot"]
+    await gate.look()  # The data may be back, or may have gone since the operator read the status.
+    services = services_of(deployment.state, [slot])
+    accepted = gate.findings_about(services)
+    missing = [each.cause for each in accepted if each.code == ProblemCode.DATA_MISSING]
+    if missing and not command.has_flag("empty"):
+        hint = "bring the data back, or add --empty to start the replica without it"
+        raise CommandError(ErrorCode.REFUSED, f"cannot accept the data of {slot}: {listed(missing)}", hint)
+    gate.accept(services)
+    for each in accepted:
+        here.events.tell("volumes", f"accepted by an operator: {each.cause}", deployment=deployment.name, slot=slot)
+    return {
+        "slot": slot,
+        "node": here.node,
+        "node_name": here.cluster.display_name(here.node),
+        "accepted": [{"code": str(each.code), "cause": each.cause} for each in accepted],
+    }

@@ -1,0 +1,32 @@
+"""What a node has found wrong with the data on its host, as it tells the other members. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from gary.identity import NodeId, Slot
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class DataFinding:
+    """``code`` is a ``ProblemCode``. ``name``: that of the ``DataMount``, or empty for all anonymous volumes."""
+
+    node: NodeId
+    slot: Slot
+    code: str
+    name: str
+    cause: str
+
+
+def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:
+    return [[each.slot, str(each.code), each.name, each.cause] for each in findings]
+
+
+def decode_findings(node: NodeId, entries: Any) -> tuple[DataFinding, ...]:
+    """Raises ``ValueError`` or ``TypeError``."""
+    fields = [(slot, code, name, cause) for slot, code, name, cause, *_ in entries]
+    if not all(isinstance(text, str) for each in fields for text in each):
+        raise TypeError("invalid data finding: expected strings")
+    return tuple(DataFinding(node, *each) for each in fields)

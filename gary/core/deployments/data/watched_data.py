@@ -1,0 +1,101 @@
+"""Decide which of a deployment's data a node keeps looking at (``data_gate``). No IO.
+
+A named volume or path belongs to no single slot, so its ``DataMount`` has none here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from posixpath import normpath
+
+from gary.core.deployments.data.data_mounts import place_of
+from gary.core.deployments.data.data_places import is_abandoned, where
+from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
+from gary.core.deployments.updates.choose_settings import is_job
+from gary.data.base import DataKind, DataMount
+from gary.identity import NodeId, Slot
+from gary.spec import Mount, Partition, Service, sources
+from gary.spec.host_data import is_anonymous, is_within, source_of, written_data
+from gary.spec.limits import CREATE_HOST_PATH
+
+
+@dataclass(frozen=True, slots=True)
+class WatchedData:
+    """A deployment's named volumes and paths, as one node sees them.
+
+    - ``needed``: those that a service needs on this node, now or at its next start, each with a slot that does.
+    - ``unused``: those that only other nodes' slots or other versions mount. ``elsewhere``: those that were moved away
+      or released.
+    """
+
+    needed: dict[DataMount, Slot]
+    unused: frozenset[DataMount]
+    elsewhere: frozenset[DataMount]
+
+
+def watched_data(state: State, node: NodeId) -> WatchedData:
+    versions = (service for spec in state.specs.values() for service in spec.services if service.mounts)
+    written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(service)}
+    promised = [(promise.slot, state.promised(promise)) for promise in state.promises_of(node)]
+    newest, needed, elsewhere = state.locations.newest() if written else (), {}, set()
+    for mount, source in written.items():
+        claims = [claim for claim in newest if claim.name in state.locations.names((source,))]
+        indexes = [claim.index for claim in claims if claim.node == node]
+        stored = ((f"{name}/{index}", service) for index in indexes for name, service in state.services.items())
+        users = [slot for slot, service in (*promised, *stored) if service and needs(state, slot, service, mount)]
+        if claims and not indexes:
+            elsewhere.add(mount)
+        elif users:
+            needed[mount] = users[0]
+    return WatchedData(needed, frozenset(written.keys() - needed.keys() - elsewhere), frozenset(elsewhere))
+
+
+def needs(state: State, slot: Slot, service: Service, data: DataMount) -> bool:
+    """Whether a container of ``service`` in ``slot`` must not start without ``data``."""
+    if data.kind is DataKind.ANONYMOUS:
+        others = (normpath(mount.target) for mount in service.mounts if not is_anonymous(mount))
+        return data.slot == slot and data.name not in (*others, *service.exclude_data)
+    read = (mount for mount in service.mounts if mount.read_only and mount.payload is None)
+    return any(is_within(_data_of(state, mount).name, data.name) for mount in (*_lasting(service), *read))
+
+
+def _lasting(service: Service) -> Iterator[Mount]:
+    """Yield the written mounts, except those that the file has declared a cache, or lets Docker create at any time.
+
+    Storage that all hosts share counts too, because it may not be mounted on this one.
+    """
+    is_cache = service.partition is Partition.HEAL and service.replicate is None
+    caches = sources(service) if is_cache else ()
+    for mount in written_data(replace(service, same_everywhere=()) if service.same_everywhere else service):
+        if source_of(mount) not in caches and CREATE_HOST_PATH not in mount.flags:
+            yield mount
+
+
+def _data_of(state: State, mount: Mount) -> DataMount:
+    return DataMount(*place_of(state.name, mount), "")
+
+
+def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
+    """Whether the slot's anonymous volumes on ``node`` are its current data. A job's are only scratch space."""
+    service, own = state.service(slot), state.promise(node, slot)
+    if service is None or state.spec is None or not may_have_anonymous_data(service) or is_job(state.spec, service):
+        return False
+    is_here = own is not None and own.state is not PromiseState.WITHDRAWN
+    return is_here or node in where(state, slot)
+
+
+def nodes_with_newer_anonymous_data(state: State, own: Promise) -> list[NodeId]:
+    """Return the nodes on which a starting slot has anonymous volumes that no operator has moved or given up."""
+    slot, is_moved = own.slot, own.once_healthy and not own.has_anonymous_data
+    if is_moved or state.has_data(slot) or slot in unfinished(state) or not keeps_anonymous_data(state, own.node, slot):
+        return []
+    return [
+        other.node
+        for other in state.by_slot[slot]
+        if other.node != own.node and other.has_anonymous_data and not is_abandoned(state, other.node, slot)
+        if other.generation.instance in state.instances
+        if not own.has_anonymous_data or (other.claim > own.claim and other.state is not PromiseState.WITHDRAWN)
+    ]
