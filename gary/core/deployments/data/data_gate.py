@@ -243,7 +243,9 @@ class DataGate:
             message = f"{_name(mount)} starts empty, because it was deleted after the application was removed"
             self._node.events.tell("volumes", message, deployment=state.name, slot=slot)
             self._remember(mount, replace(known, identity="", has_data=False))
-        elif seen.contents not in (Contents.MISSING, Contents.SILENT) and (slot or change is Change.NONE):
+        elif seen.contents in (Contents.MISSING, Contents.SILENT):
+            self._remember(mount, known if known and known.is_given_up else None)
+        elif slot or change is Change.NONE:  # A replacement is reported once a slot needs the data.
             if change is Change.REPLACED:
                 cause = f"{_name(mount)} is another directory than before, and may have other data"
                 self._report(slot, ProblemCode.DATA_REPLACED, mount.name, cause)

@@ -1,0 +1,54 @@
+"""Tests how the agent tells directories apart, on the real file system."""
+
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from gary.core.io.directory_requests import Contents
+from gary.daemon.read_directories import read_directory
+
+
+@pytest.fixture
+def data():
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as parent:  # /tmp may be in memory.
+        (path := Path(parent, "data")).mkdir()
+        yield path
+
+
+def test_a_directory_keeps_its_identity_whatever_is_written_to_it(data):
+    before = read_directory(str(data))
+    for name in ("lost+found/#12", ".gary-copy-1/complete"):
+        (data / name).parent.mkdir()
+        (data / name).touch()
+    (data / "a" / "b").mkdir(parents=True)
+    assert read_directory(str(data)) == before
+    (data / "a" / "b" / "rows").touch()
+    after = read_directory(str(data))
+    assert (before.contents, after.contents, after.identity) == (Contents.EMPTY, Contents.FILLED, before.identity)
+
+
+def test_a_new_directory_is_another_one_even_with_the_same_inode(data):
+    before, created_ns = read_directory(str(data)), data.stat().st_ctime_ns
+    while data.stat().st_ctime_ns == created_ns:  # File times advance in steps of some milliseconds.
+        data.rmdir()
+        assert read_directory(str(data)).contents is Contents.MISSING
+        data.mkdir()
+    assert read_directory(str(data)).identity != before.identity
+
+
+def test_only_a_copy_of_awaited_data_must_be_left_alone_for_a_while(data):
+    (data / "rows").touch()
+    assert read_directory(str(data), "another").contents is Contents.CHANGING
+    assert read_directory(str(data), read_directory(str(data)).identity).contents is Contents.FILLED
+
+
+def test_a_file_that_an_editor_has_saved_is_the_same_file(data):
+    (data / "old").touch()
+    (data / "new").touch()
+    before = read_directory(str(data / "old"))
+    assert read_directory(str((data / "new").replace(data / "old"))) == before
+
+
+def test_a_directory_in_memory_is_not_expected_to_last():
+    assert read_directory("/dev/shm") is None
