@@ -1,6 +1,5 @@
 """A service waits while the disk lacks its data, whatever the document says."""
 
-
 import pytest
 
 from gary.errors import CommandError
