@@ -24,7 +24,7 @@ from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.health.problems import Naming, is_completed_and_unassigned, is_left_over
+from gary.core.deployments.health.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
@@ -48,7 +48,7 @@ from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Pin
 from gary.spec.external import PREFIX, external_files
-from gary.spec.stops import as_started, is_stopped
+from gary.spec.stops import as_started, is_stopped, shown_labels
 
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
 UNASSIGNED_LISTED_MAX = 20
@@ -350,7 +350,7 @@ def status(
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
-                "labels": dict(as_started(service).service_labels),
+                "labels": dict(shown_labels(as_started(service))),
                 "stopped": is_stopped(service),
                 "is_claim": service.name in claims,
                 "containers": containers[service.name],
@@ -449,6 +449,8 @@ def missing(
         declined = refusals(slot, reports, len(view.alive))
         if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
             detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
+        elif assignment.holder is not None and assignment.holder.reason_code is ReasonCode.STOPPED_BY_HAND:
+            detail = f"{assignment.holder.reason}; {start_advice(state, slot)}"
         elif assignment.holder is not None:
             detail = assignment.holder.reason or "the replica is failing"
             if assignment.places and slot not in replicated:
