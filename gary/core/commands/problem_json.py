@@ -11,9 +11,9 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replies.status_json import is_converged, with_last_known_names
-from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.group_health import awaits_restart
 from gary.core.deployments.health.problems import Naming, Problem, host_problems, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
 from gossip import Status
@@ -31,9 +31,7 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     found = _problems(here, deployment, surveys)
     degrading, others = [each for each in found if each.degrades], [each for each in found if not each.degrades]
     may_be_outdated = not deployment.replication.is_synced and not state.is_shared_resource
-    # A home reports its new group before the document shows that it has stopped the services for the import.
-    not_begun = (group for id, group in replicated_groups(state).items() if not is_replicating(state, id))
-    awaits_replication = bool(surveys) and any(state.active_promises.get(group.name) for group in not_begun)
+    awaits_replication = bool(surveys) and awaits_restart(state, here.cluster.alive)
     converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
     return {
         "state": "degraded" if degrading else "whole" if converged else "converging",

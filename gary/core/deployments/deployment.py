@@ -33,7 +33,7 @@ from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
 from gary.core.deployments.health.member_losses import MemberLosses
 from gary.core.deployments.health.problem_log import ProblemLog
-from gary.core.deployments.networks.attachments import record_shared_endpoints
+from gary.core.deployments.networks.attachments import record_shared_endpoints, slots_to_reconnect
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -413,6 +413,7 @@ class Deployment:
     ) -> None:
         self.slot_supervisor.observe_containers(state, containers, now, wake_up)
         self.handover.observe_exits(state, self._node.engines.exited(self.id))
+        self.handover.reconnecting = slots_to_reconnect(self.id, self._node, state, containers)
         if self.replication.is_synced:
             waiting = self._stop_order.waiting(now, wake_up)
             self.slot_supervisor.update_promises(state, view, containers, waiting, draft, now, wake_up)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.containers.final_exits import inherit_completion
+from gary.core.deployments.data.data_moves import as_paused
 from gary.core.deployments.data.group_homes import (
     has_group,
     recorded_sources,
@@ -15,7 +16,7 @@ from gary.core.deployments.data.group_homes import (
 )
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, stored_sources
 from gary.core.deployments.documents.document import Draft
-from gary.core.failover.records import GroupEntry, Takeover
+from gary.core.failover.records import GroupEntry, Stage, Takeover
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of
 
@@ -45,6 +46,8 @@ def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None 
     entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)), has_no_others, takeover)
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
+        if group.saved.stage is Stage.IMPORTING:
+            _pause_slots(group, draft)
     if draft:
         deployment.write(draft, group.now)
         here.advertising.publish_soon()
@@ -79,6 +82,14 @@ def _claim_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None,
         deployment.slot_supervisor.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
         if old is not None and old.node != here.node:
             inherit_completion(state, old.node, here.node, slot, draft)
+
+
+def _pause_slots(group: Participant, draft: Draft) -> None:
+    """Announce the stop for the import. In a later change, members would first see a new group with healthy slots."""
+    paused = group.deployment.slot_supervisor.paused(group.state)
+    for promise in group.state.promises_of(group.here.node):
+        if promise.slot in paused and promise.slot in group.slots:
+            draft.promise(as_paused(promise, group.here.boot_epoch, paused[promise.slot]))
 
 
 def _essentials(entry: GroupEntry) -> GroupEntry:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.identity import NodeId, Slot
 
 
@@ -56,3 +57,16 @@ def awaiting_import(state: State, group: str) -> list[NodeId]:
     if spec is None or is_replicating(state, group):
         return []
     return [each.node for each in state.active_promises.get(spec.name, ()) if each.state is PromiseState.HEALTHY]
+
+
+def awaits_restart(state: State, alive: BootEpochs) -> bool:
+    """Whether a slot has yet to stop so that its data can move into replicated storage, or out of it."""
+    wanted = replicated_groups(state)
+    if any(group.name in state.active_promises for id, group in wanted.items() if not is_replicating(state, id)):
+        return True
+    return any(
+        promise.slot in entry.slots
+        for id, entry in state.group_entries.items()
+        if id not in wanted and not entry.record.is_ended and entry.record.home in alive
+        for promise in state.promises_of(entry.record.home)
+    )

@@ -10,6 +10,7 @@ import hashlib
 from dataclasses import dataclass, replace
 
 from gary import formats
+from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.data.home_nodes import network_owner
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
@@ -94,6 +95,17 @@ def network_attachments(
     return NetworkAttachments(
         tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places), socket=socket
     )
+
+
+def slots_to_reconnect(id: DeploymentId, here: MemberNode, state: State, containers: Containers) -> set[Slot]:
+    """Return this node's sidecars that still run in the network of a container that has been restarted."""
+    return {
+        promise.slot
+        for promise in (state.promises_of(here.node) if state.network_owners else ())
+        if (service := state.promised(promise)) and service.network_of
+        if (container := promised_container(state, containers, promise)) and container.state is ContainerState.RUNNING
+        if network_attachments(id, here, state, promise.slot, service).outdates(container)
+    }
 
 
 def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:

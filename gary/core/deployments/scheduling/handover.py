@@ -35,6 +35,7 @@ from gary.runtime.base import Container, ContainerState
 
 SHUTTING_DOWN = "the host is shutting down"
 EXITED = "the container is stopping or has exited, and the container engine has not reported it yet"
+RECONNECTING = "restarting, because the container whose network it uses has restarted"
 
 
 def recorded_anonymous(state: State) -> set[Slot]:
@@ -55,13 +56,14 @@ class Handover:
 
     ``anonymous``: the slots whose anonymous volumes on this host may hold data. ``is_rebalancing``: this node runs
     ``gary rebalance`` for the deployment, and must stay a member until that ends. ``evacuated``: the slots that are
-    offered because of a fault.
+    offered because of a fault. ``reconnecting``: those whose containers are about to be replaced for a new network.
     """
 
     def __init__(self, here: MemberNode) -> None:
         self.anonymous: set[Slot] = set()
         self.is_rebalancing = False
         self.evacuated: set[Slot] = set()
+        self.reconnecting: set[Slot] = set()
         self._evacuate_at: dict[Slot, float] = {}
         self._node = here
         self._written: set[Slot] = set()
@@ -183,6 +185,8 @@ class Handover:
             stated = replace(stated, state=PromiseState.STARTING, reason=SHUTTING_DOWN)
         elif slot in self._exited and serves(stated):
             stated = replace(stated, state=PromiseState.STARTING, reason=EXITED)
+        elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
+            stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
         has_data = slot in self.anonymous and (slot in self._written or stated.once_healthy)
         marks = has_data and state.format >= formats.HOMES, self.must_reserve(state, slot)
         if marks == (stated.has_anonymous_data, stated.is_reserved):
