@@ -19,7 +19,7 @@ from tests.engines.engines import EngineError
 from tests.engines.floating import holders
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import TUNNEL_PORT
-from tests.engines.releases import PRESENT, Release
+from tests.engines.releases import Release
 
 DEPLOY_TIMEOUT_S = 300.0
 COPIES = 2
@@ -42,7 +42,7 @@ class Gary:
         self.cluster = cluster
         self.hosts = cluster.hosts
         self._release = release
-        self._voters = 5 if len(self.hosts) >= 5 and release is PRESENT else 3  # Releases up to 0.15 have three.
+        self._voters = 5 if len(self.hosts) >= 5 and _has_five_voters(release) else 3
         self._version = 0
 
     def install(self) -> None:
@@ -236,3 +236,8 @@ class Swarm:
 
 
 System = Gary | Swarm
+
+
+def _has_five_voters(release: Release) -> bool:
+    """Releases up to 0.15 have three. The source tells, because any commit can be tested, whatever its version."""
+    return any("VOTERS_MAX" in path.read_text() for path in (release.directory / "gary").rglob("choices.py"))

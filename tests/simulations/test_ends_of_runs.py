@@ -2,33 +2,49 @@
 
 import pytest
 
-from simulations.commands.seeds import FLOATING_ADDRESS, floating_address
-from simulations.run import Run
-from simulations.scenarios.library import find
+from simulations.checkers.floating_addresses import AddressHolders
+from simulations.checkers.idle import WRITES_MAX, IdleActivity
+from simulations.scenarios.deployment_specs import specs_of
+from simulations.scenarios.model import Deployments
+from tests.simulations.found_seeds import prepare
+from tests.simulations.support import cluster_of, settled
 
 pytestmark = pytest.mark.long
 
 
-def _run(seed):
-    return Run(floating_address(seed).apply(find(FLOATING_ADDRESS)))
-
-
 def test_a_run_is_not_idle_before_its_last_deploy_is_answered():
-    run = _run(640208356)
+    sets = ("deployments.0.address", "lan"), ("deployments.0.replicas", "1")
+    run = prepare("floating-address", 640208356, sets, without=set())
     result = run.run_to_completion()
 
     assert run.orders.given[-1].answered_s > result.formed_s + run.scenario.for_s + 1, "choose another seed"
     assert result.findings == []
 
 
-def test_an_expelled_node_may_leave_its_claim_unfinished_and_the_holder_may_repeat_its_own_once(monkeypatch):
-    run = _run(640208409)
-    assert run.run_to_completion().findings == []
+def test_the_holder_may_repeat_its_claim_once_and_an_expelled_node_may_leave_its_own_unfinished():
+    """The steps are scripted, because one more message between agents changes what a seed leads to."""
+    cluster, idle = cluster_of(4, 1, has_private_networks=True), IdleActivity()
+    group = Deployments(name="shop", replicas=1, address="claim", volume="data", replicate="failover")
+    settled(cluster, *specs_of(group))
+    cluster.run(10.0)
+    (holder,) = cluster.driver.provider.records.values()
+    idle.begin(cluster)
+    cluster.run(0.01)
+    holder.storage.writes_count += WRITES_MAX + 3  # One for the document, and two for the claim
+    idle.end(cluster)
+    assert not any("wrote to disk" in each.said for each in idle.findings)
+    holder.storage.writes_count += 2
+    idle.end(cluster)
+    assert any(f"{holder.name} wrote to disk" in each.said for each in idle.findings)
 
-    run.cluster.hosts[0].storage.writes_count += 4  # As many as another run of the claim command would make
-    run.checkers.idle_activity.end(run.cluster)
-    assert "n0 wrote to disk" in run.checkers.findings[0].said
-
-    (checker,) = (each for each in run.checkers.all if each.name == "addresses")
-    monkeypatch.setattr(f"{checker.__module__}.active_hosts", lambda cluster: cluster.live())
-    assert "the claim command has not finished on n1" in checker.judge(run.cluster)
+    claims, cluster.driver.provider.takes_s = cluster.driver.provider.claims, 50.0
+    cluster.kill(holder)
+    assert cluster.run_until(lambda: claims[-1].host is not holder, 60.0)
+    cluster.run(1.0)
+    claimant = claims[-1].host
+    unfinished = f"the claim command has not finished on {claimant.name}"
+    assert unfinished in AddressHolders().judge(cluster)
+    other = next(host for host in cluster.live() if host is not claimant)
+    cluster.answer(other, "expel", {"node": claimant.name})
+    cluster.run(5.0)
+    assert unfinished not in AddressHolders().judge(cluster)
