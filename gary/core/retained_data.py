@@ -49,16 +49,22 @@ class RetainedData:
             return []
         self._homes[deployment] = kept
         self._update_deployments()
-        fields = [(h.node, h.slot, h.turn, h.since, h.sources, h.host, h.hostname) for h in kept]
+        fields = [(h.node, h.slot, h.turn, h.since, h.sources, h.host, h.hostname, h.is_adopted) for h in kept]
         return [put_homes(deployment, fields)]
 
     def lose(self, deployment: DeploymentId, volumes: Collection[str]) -> list[Write]:
-        """Record that ``volumes`` (mount sources) were deleted from this host. Return the disk writes."""
-        left = [
-            home if home.node else replace(home, sources=tuple(set(home.sources) - set(volumes)))
-            for home in self.of(deployment)
-        ]
-        kept = [replace(home, sources=tuple(sorted(home.sources))) for home in left if home.node or home.sources]
+        """Record that ``volumes`` (mount sources) were deleted from this host. Return the disk writes.
+
+        The name of a slot stands for all its anonymous volumes.
+        """
+
+        def without(home: Home) -> Home:
+            is_adopted = home.is_adopted and home.slot not in volumes
+            return replace(home, sources=tuple(set(home.sources) - set(volumes)), is_adopted=is_adopted)
+
+        left = [home if home.node else without(home) for home in self.of(deployment)]
+        with_data = (home for home in left if home.node or home.sources or home.is_adopted)
+        kept = [replace(home, sources=tuple(sorted(home.sources))) for home in with_data]
         return self.remember(deployment, kept) or self.forget(deployment)
 
     def record_peer_data(

@@ -9,7 +9,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Healthcheck, Mount, MountType, Partition, Service, Spec, to_json
 from simulations.faults.replication import OFTEN
 from simulations.network import Link
-from tests.simulations.support import cluster_of, long, settled
+from tests.simulations.support import cluster_of, long, settled, soak
 
 STEP_S = 0.1
 CHECKED = Service("app", image="slow", healthcheck=Healthcheck(("CMD", "true")))
@@ -34,7 +34,7 @@ def containers(cluster):
     return cluster.started(), [each.id for each in present if each.health is Health.STARTING]
 
 
-@pytest.mark.parametrize("edit", [*list(EDITS)[:2], *map(long, list(EDITS)[2:])])
+@pytest.mark.parametrize("edit", [*list(EDITS)[:2], long("replicate-off"), *map(soak, list(EDITS)[3:])])
 def test_the_containers_are_final_and_healthy_when_any_node_first_says_whole(edit):
     cluster, (before, after) = cluster_of(3, 1, has_private_networks=True), EDITS[edit]
     for host in cluster.hosts:

@@ -18,6 +18,7 @@ from gary.cli.terminal import progress_message
 from gary.compose import Application
 from gary.formats import FIRST, NEW_DIRECTORIES
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
+from gary.spec.caches import as_cache, leaves_anonymous_data
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN
 from gary.spec.revisions import revised
@@ -53,7 +54,7 @@ def create_bundle(
 
     ``arguments`` are the deploy request's other fields, for dry runs. Raises ``BadInput`` and the errors of ``Client``.
     """
-    spec = with_values(application, artifacts)
+    spec = _with_caches(with_values(application, artifacts), application.with_partition, agent)
     notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
     if not _relative_mounts(spec) and not application.creatable_paths:
         return DeployBundle(*artifacts.embed_small_files(spec), notes)
@@ -82,6 +83,14 @@ def create_bundle(
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
     return DeployBundle(*artifacts.embed_small_files(spec), notes)
+
+
+def _with_caches(spec: Spec, with_partition: frozenset[str], agent: Client) -> Spec:
+    """Mark the services whose anonymous volumes are only a cache. The format of Gary 0.1 has no place for that."""
+    names = {service.name for service in spec.services if leaves_anonymous_data(service)} & with_partition
+    if not names or agent.call(ops.VERSION).get("settled", FIRST) <= FIRST:
+        return spec
+    return replace(spec, services=tuple(as_cache(each) if each.name in names else each for each in spec.services))
 
 
 def with_host_paths(application: Application) -> Spec:

@@ -1,8 +1,8 @@
-"""Tell a deploy which services have volumes that only their images declare."""
+"""Tell a deploy which services have volumes that only their images declare, and warn about anonymous volumes."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from posixpath import normpath
 from typing import Any
 
@@ -31,3 +31,17 @@ def with_image_volumes(
     fix = "a dry run pulls and builds nothing" if is_dry_run else "deploy again once it runs, to replicate that data"
     warnings = [f"cannot tell whether the image of {names} declares a volume; {fix}"] if unknown else []
     return {**spec, "services": services}, warnings
+
+
+def anonymous_data_warning(service: str) -> str:
+    return (
+        f"{service} has an anonymous volume, so it starts EMPTY on another host if its host fails; to wait for that "
+        "host, add 'partition: hold' to its x-gary, or 'partition: heal' if the volume is only a cache"
+    )
+
+
+def anonymous_data_warnings(services: Iterable[str], answer: Mapping[str, Any]) -> list[str]:
+    """Return a warning for each of ``services``, unless the deploy's ``answer`` has it, or says that it is safe."""
+    safe = {row["service"] for row in answer.get("host_loss", ()) if row["outcome"] != "not_replicated"}
+    warnings = (anonymous_data_warning(service) for service in services if service not in safe)
+    return [warning for warning in warnings if warning not in answer.get("warnings", ())]

@@ -191,6 +191,10 @@ class Operator:
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
         _check_domains(spec, present)
         *_, answer = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec})
+        if "anonymous_data" in resolved:
+            from gary.core.client.image_volumes import anonymous_data_warnings
+
+            warnings += anonymous_data_warnings(resolved["anonymous_data"], answer)
         answer = _with_remarks(answer, warnings=warnings)
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {

@@ -28,7 +28,7 @@ from gary.core.deployments.scheduling.placement import per_node_max, refusal, re
 from gary.core.deployments.scheduling.suitability import fault_fitness, incompatibility
 from gary.core.failover.protocol import reaches_minimum
 from gary.identity import NodeId, service_of
-from gary.spec import Mode, Partition, Service, has_home, sources
+from gary.spec import Mode, Partition, Service, sources
 from gary.spec.floating_addresses import needs_local_replica
 
 
@@ -116,7 +116,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
     without: dict[NodeId, ClusterView] = {}
     for slot, assignment in current_assignments(state, view).items():
         holder, service = assignment.holder, state.service(slot)
-        if holder is None or service is None or (state.has_completed(slot, holder.node) and not has_home(service)):
+        if holder is None or service is None or (state.has_completed(slot, holder.node) and not state.has_data(slot)):
             continue
         if holder.node not in without:
             alive = {node: view.alive[node] for node in view.alive if node != holder.node}
@@ -127,7 +127,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
             "group": group_of(state, slot),
             "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
-            "has_data": holder.has_anonymous_data or bool(sources(service)),
+            "has_data": holder.has_anonymous_data or bool(sources(service)) or slot in state.bound_by_adoption,
         }
 
 

@@ -13,7 +13,7 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
-from gary.core.deployments.data.data_places import stopped_slots, stored_data
+from gary.core.deployments.data.data_places import data_names, stopped_slots, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
@@ -131,7 +131,7 @@ def _data_left_behind(state: State, slots: Sequence[Slot]) -> list[Json]:
     home = next(filter(None, map(stored_data(state).get, slots)), None)
     if home is None:
         return []
-    return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
+    return [{"node": home.node, "node_name": home.host, "sources": data_names(state, home.slot, home.sources)}]
 
 
 def _initial_contents_notes(state: State, slot: Slot) -> list[str]:

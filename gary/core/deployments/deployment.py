@@ -306,6 +306,15 @@ class Deployment:
         self._evaluate_at = self._paused_until
         self._set_alarm(self._evaluate_at, now)
 
+    def _record_adopted_homes(self, now: float) -> None:
+        """This is a change of its own, because the promises that follow depend on it."""
+        if self.state.adopted and self.replication.is_synced and not self._node.is_expelled:
+            from gary.core.deployments.data.adopted_slots import record_adopted_homes
+
+            record_adopted_homes(self._node, self.state, draft := self.document.draft())
+            if draft:
+                self.replication.write(draft, now)
+
     def _revoke_banned_keys(self, now: float) -> None:
         """Record the revocation in the document too, for older members, and so that the key's proofs end."""
         state = self.state
@@ -333,6 +342,7 @@ class Deployment:
                 self._drop_document()
         elif state.spec is not None:
             self._retained_data.hand_over(now)
+            self._record_adopted_homes(now)
             self._revoke_banned_keys(now)
             self._deploys.apply_pending(now)
             self._deploys.roll_back(now)

@@ -218,7 +218,7 @@ def drop_waiting(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, deployment)
 
 
-HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str]
+HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool]
 
 
 def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
@@ -230,7 +230,7 @@ def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
             match home:
                 case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *later]:
                     hostname = later[0] if later and isinstance(later[0], str) else ""
-                    fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname)
+                    fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname, later[1:2] == [True])
                     found.setdefault(deployment, []).append(fields)
     return found
 

@@ -35,6 +35,15 @@ def test_a_removed_volume_is_dropped_from_the_records() -> None:
     assert data.deployments == ()
 
 
+def test_adopted_volumes_are_remembered_until_they_are_removed_too() -> None:
+    data = RetainedData({})
+    data.remember("d1", [Home("", "db/1", 0, 3, ("data",), "alpha", is_adopted=True)])
+    data.lose("d1", ("data",))
+    assert data.deployments == ("d1",)
+    data.lose("d1", ("db/1",))
+    assert data.deployments == ()
+
+
 def test_removing_a_local_volume_keeps_the_records_of_other_hosts() -> None:
     data = RetainedData({})
     data.remember("d1", (*HOMES, REMOTE))

@@ -21,7 +21,9 @@ from gary.core.deployments.scheduling.placement import (
 )
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import CPU_STEP, MEMORY_STEP_BYTES, Profile
+from gary.identity import Slot, service_of
 from gary.spec import Mode, Partition, Service, Spec
+from gary.spec.caches import has_only_anonymous_data
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, TREE, has_initial_contents
 
@@ -102,6 +104,18 @@ def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained
     """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
     bound = _bound_services(spec, rooms)
     return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in explained]
+
+
+def adoption_warnings(spec: Spec, adopted: Iterable[Slot]) -> dict[str, str]:
+    """Return a warning for each service that only the anonymous volumes of the ``adopted`` slots keep on its host."""
+    names = set(map(service_of, adopted))
+    return {
+        service.name: f"{service.name} will not move if its host fails: it has anonymous volumes from Docker Compose; "
+        "add 'replicate: true' to its x-gary to keep copies, or 'partition: heal' if they are only a cache"
+        for service in _replicated(spec)
+        if service.name in names and has_only_anonymous_data(service)
+        if not any(each.replicate and each.name in specs.sharing(spec).get(service.name, ()) for each in spec.services)
+    }
 
 
 def changing_addresses(spec: Spec, rooms: Sequence[AvailableResources], waiting: Set[str]) -> list[str]:

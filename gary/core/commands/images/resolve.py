@@ -4,7 +4,8 @@ It does not change the deployment. The reply streams ``progress`` items first. T
 fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
 node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
 for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
-another image. ``kept`` confirms that this node has understood the argument of that name.
+another image. ``kept`` confirms that this node has understood the argument of that name. ``anonymous_data`` has the
+services that would lose their anonymous volumes with their host, unless the deploy replicates or adopts those.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, k
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import check_name_available, parse_spec
-from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
+from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes, services_with_anonymous_data
 from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
 from gary.core.commands.images.member_engines import (
@@ -86,6 +87,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         ErrorCode.UNAVAILABLE, f"{here.settings.name} cannot accept the upload of images and files: ", hint
     ):
         answer = await resolution.reply(TicketOwner(command.asker, command.operator))
+    if anonymous := services_with_anonymous_data(here.node, state, spec, resolution.declared):
+        answer["anonymous_data"] = anonymous
     return answer | ({"kept": True} if can_pin and given.get("kept") else {})
 
 
@@ -126,6 +129,8 @@ class _Resolution:
     def __init__(
         self, context: LookupContext, state: State, at_hand: Mapping[str, Pin], blobs: Sequence[Blob], kept: KeptImages
     ) -> None:
+        self.declared: dict[str, tuple[str, ...]] = {}
+        """The volumes of each service's image, as far as the lookups have shown them."""
         self._context = context
         self._state = state
         self._client_images = at_hand
@@ -168,6 +173,9 @@ class _Resolution:
             self._notes.update(resolved.notes)
             if (pin := resolved.pin) is None:
                 continue
+            for known in filter(None, (self._client_images.get(name), pin)):
+                if known.volumes is not None:
+                    self.declared[service] = known.volumes
             edition = {"edition": pin.identity} if resolved.has_moved else {}
             self._services[service] = {"pin": pin_to_json(pin), **edition}
             if self._context.is_dry_run and resolved.source:

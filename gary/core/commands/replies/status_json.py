@@ -20,7 +20,7 @@ from gary.core.commands.replica_addresses import REPLICA
 from gary.core.commands.replies.address_json import address_rows
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.data.data_mounts import uncopied_data
-from gary.core.deployments.data.data_places import all_copies, stored_data
+from gary.core.deployments.data.data_places import all_copies, data_names, stored_data, unbound_anonymous_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
@@ -46,7 +46,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
-from gary.spec import DEFAULT_NETWORK, Pin
+from gary.spec import DEFAULT_NETWORK, Pin, caches
 from gary.spec.external import PREFIX, external_files
 from gary.spec.stops import as_started, is_stopped, shown_labels
 
@@ -350,7 +350,7 @@ def status(
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
-                "labels": dict(shown_labels(as_started(service))),
+                "labels": dict(each for each in shown_labels(as_started(service)) if each != caches.LABEL),
                 "stopped": is_stopped(service),
                 "is_claim": service.name in claims,
                 "containers": containers[service.name],
@@ -395,6 +395,7 @@ def status(
             state,
         ),
         "data": data(state, names, reports),
+        **({"anonymous_data": unbound} if (unbound := unbound_anonymous_data(state)) else {}),
         "waiting": [
             {"node": node, "node_name": names(node), **member_report["waiting"]}
             for node, member_report in sorted(reports.items())
@@ -484,7 +485,7 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
             continue
         stated = stored_data(state).get(slot)
         sizes = reports.get(node, {}).get("sizes", {})
-        for source in specs.sources(service) if stated is None else stated.sources:
+        for source in data_names(state, slot, specs.sources(service) if stated is None else stated.sources):
             place = {"node": node, "node_name": names(node), "size_bytes": sizes.get(source)}
             found.append({"slot": slot, "source": source, **place})
     return found

@@ -11,6 +11,7 @@ from gary.core.deployments.documents.state import Role, State
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec import Service
+from gary.spec.caches import has_only_anonymous_data
 
 
 def missing_data(
@@ -35,14 +36,13 @@ def misplaced_data(
     if (gate := here.data_gate(id)) and (lack := gate.lack(slot, service)):
         return lack
     if not service.mounts or not index_of(slot).isdecimal() or not (names := state.locations.names_used(service)):
-        return None
+        return _awaited_report(here, id, state) if _may_have_adopted_data(state, slot, service) else None
     locations, name_of = state.locations, here.cluster.display_name
     is_current = state.service(slot) == service
     needed = locations.needed_by(slot) if is_current else [c for c in locations.used_by(slot, service) if c.node]
     may_be_old = not needed or any(claim.since < state.first_clock for claim in needed)
-    unheard = unheard_owners(here, id, state) if may_be_old else ()
-    if owners := [node for node in unheard if node in here.cluster.alive and here.cluster.reads(node) >= state.format]:
-        return MissingContent(f"waiting for {name_of(min(owners))} to report its data from an earlier deploy")
+    if may_be_old and (awaited := _awaited_report(here, id, state)):
+        return awaited
     if _is_in_other_store(state, here.node, slot, names):
         return MissingContent("waiting until data is moved out of replicated storage")
     moving = (state.recorded_homes.get(each) for move in stopping_moves(state, here.node) for each in move.slots)
@@ -53,6 +53,19 @@ def misplaced_data(
         hint = "deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
         return MissingContent(f"its data is on several hosts ({described(needed, name_of)}); {hint}", is_failing=True)
     return None if nodes <= {here.node} else MissingContent(f"its data is elsewhere ({described(needed, name_of)})")
+
+
+def _may_have_adopted_data(state: State, slot: Slot, service: Service) -> bool:
+    """Whether a slot that has not run yet could turn out to have volumes from the take-over of a removed deployment."""
+    promises = state.by_slot.get(slot, ())
+    return bool(promises) and not any(each.once_healthy for each in promises) and has_only_anonymous_data(service)
+
+
+def _awaited_report(here: MemberNode, id: DeploymentId, state: State) -> MissingContent | None:
+    cluster, unheard = here.cluster, unheard_owners(here, id, state)
+    if not (owners := [node for node in unheard if node in cluster.alive and cluster.reads(node) >= state.format]):
+        return None
+    return MissingContent(f"waiting for {cluster.display_name(min(owners))} to report its data from an earlier deploy")
 
 
 def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str]) -> bool:

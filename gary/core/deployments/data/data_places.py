@@ -11,10 +11,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.home_nodes import home_of, is_stateful
 from gary.core.deployments.data.volume_locations import Home
 from gary.core.deployments.documents.state import State
-from gary.identity import NodeId, Slot
+from gary.identity import NodeId, Slot, service_of
+from gary.spec import Service
+from gary.spec.caches import leaves_anonymous_data
 
 
 class StoredData(Protocol):
@@ -65,6 +67,11 @@ def data_on(state: State, node: NodeId) -> Mapping[Slot, StoredData]:
     return state.data_at(node)
 
 
+def data_names(state: State, slot: Slot, sources: Iterable[str]) -> list[str]:
+    """Return the ``sources`` of a slot's data as users see them, with the anonymous volumes that bind it."""
+    return [*sources, *(["anonymous volumes"] if slot in state.bound_by_adoption else [])]
+
+
 def all_copies(state: State) -> tuple[StoredData, ...]:
     """Return all data that slots have ever written, including the copies that moves and releases have left behind."""
     return state.homes
@@ -73,6 +80,20 @@ def all_copies(state: State) -> tuple[StoredData, ...]:
 def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
     """Return the node with the anonymous volumes of each slot that is stopped or scaled down."""
     return state.stopped_on
+
+
+def may_leave_anonymous_data(state: State, service: Service) -> bool:
+    """Whether a server would start without its anonymous volumes, if it has any, after the loss of its host."""
+    if service.is_job or service.schedule or not service.replicas or not leaves_anonymous_data(service):
+        return False
+    return not is_stateful(state, f"{service.name}/{service.replicas}", ())
+
+
+def unbound_anonymous_data(state: State) -> list[str]:
+    """Return the services that ``may_leave_anonymous_data``, and whose containers have shown that they have some."""
+    promises = (promise for own in state.active_promises.values() for promise in own if promise.has_anonymous_data)
+    names = {service_of(promise.slot) for promise in promises if state.is_current(promise)}
+    return sorted(name for name in names if may_leave_anonymous_data(state, state.services[name]))
 
 
 def assigned_node(state: State, slot: Slot) -> NodeId | None:
@@ -91,4 +112,6 @@ def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:
 
 def with_retained(state: State, retained: Iterable[Home], node: NodeId) -> State:
     """Return ``state`` as it will be once ``node`` has reported the data that an earlier deployment has left."""
-    return replace(state, homes=(*state.homes, *(replace(home, node=home.node or node) for home in retained)))
+    homes = [replace(home, node=home.node or node) for home in retained]
+    adoptions = state.adoptions.union((home.slot, True) for home in homes if home.is_adopted)
+    return replace(state, homes=(*state.homes, *homes), adoptions=adoptions)

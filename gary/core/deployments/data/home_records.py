@@ -42,7 +42,7 @@ def record_home(
     if state.format < formats.HOMES or service is None:
         return
     if not state.has_data(slot):
-        _follow_former_group(state, promise, draft)
+        _follow_unbound_slot(state, promise, draft)
         return
     may_make_paths = any(has_initial_contents(service, mount) for mount in service.mounts) or mounts_new_directory(
         state, service
@@ -119,9 +119,10 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
             draft.locate(Location(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
-    if state.format >= formats.HOMES and (state.has_data(slot) or slot in state.home_by_slot):
+    has_record = state.format >= formats.HOMES and (state.has_data(slot) or slot in state.home_by_slot)
+    if has_record:
         draft.move(Move(slot, state.next_turn(slot), to))
-    else:
+    if not has_record or slot in state.bound_by_adoption:
         nodes += [promise.node for promise in state.active_promises.get(slot, ())]
     for node in filter(None, nodes):
         draft.release(node, slot)
@@ -147,10 +148,11 @@ def assign_first(state: State, draft: Draft, slots: Iterable[Slot], node: NodeId
             draft.locate(Location(name, index_of(slot), node, state.effective.clock, 1))
 
 
-def _follow_former_group(state: State, promise: Promise, draft: Draft) -> None:
-    """Move the home of a slot that replication once bound to another node. It counts again if that is turned on."""
+def _follow_unbound_slot(state: State, promise: Promise, draft: Draft) -> None:
+    """Move the home of a slot that replication or a take-over once bound to another node. It may count again."""
     slot, entries = promise.slot, [entry for entry in state.group_entries.values() if promise.slot in entry.slots]
-    if not entries or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
+    was_bound = bool(entries) or slot in state.adopted
+    if not was_bound or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
         return
     home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
     service = state.service(slot)

@@ -40,7 +40,7 @@ def homes_to_retain(
     for home in dict.fromkeys((*last.home_by_slot.values(), *own)):
         claims = {source: locations.find(source, index_of(home.slot)) for source in home.sources}
         kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
-        if kept or not home.sources:
+        if kept or not home.sources or home.slot in last.adopted:
             homes.append(replace(home, sources=kept))
     listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
     homes += [
@@ -49,6 +49,7 @@ def homes_to_retain(
         if claim.node and claim not in listed
     ]
     homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
+    homes = [replace(home, is_adopted=home.slot in last.adopted) for home in homes]
     copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
@@ -79,6 +80,8 @@ def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft:
         recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
+        if home.is_adopted and slot not in state.adopted and (slot, False) not in state.adoptions:
+            draft.adopt(slot, has_volumes=True)
         named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
         if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
             set_hostnames(state, node, {slot: hostname}, draft)

@@ -20,7 +20,8 @@ def mark_if_stopped(state: State, stated: Promise, anonymous: Container[Slot], d
     slot = stated.slot
     if stated.state is not PromiseState.WITHDRAWN or slot not in anonymous or state.format < formats.HOMES:
         return stated
-    if state.wants(slot) or state.service(slot) is None or state.has_data(slot):
+    is_home_known_to_all = state.has_data(slot) and slot not in state.bound_by_adoption
+    if state.wants(slot) or state.service(slot) is None or is_home_known_to_all:
         return stated
     if (stated.node, slot) in state.releases:
         draft.cancel_release(slot)  # It was meant for older data.

@@ -25,6 +25,7 @@ class Home:
     started there. It tells older data from newer data, even if two sides of a partition deployed independently.
     ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
     ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
+    ``is_adopted``: the slot is in ``State.adopted``. Only ``retained_data`` sets that too.
     """
 
     node: NodeId
@@ -34,6 +35,7 @@ class Home:
     sources: tuple[str, ...]
     host: str
     hostname: str = ""
+    is_adopted: bool = False
 
 
 @dataclass(frozen=True, slots=True)

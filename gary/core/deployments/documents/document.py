@@ -71,6 +71,7 @@ from gary.core.deployments.data.take_over_records import TakeOver, decode_take_o
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
+    ADOPTIONS,
     BACKUPS,
     BREAKS,
     CALLING,
@@ -331,6 +332,9 @@ class Draft:
         assert record.node == self._node or not record.is_done
         self._writes[TAKE_OVERS, self._node] = _pack(encode_take_over(record))
 
+    def adopt(self, slot: Slot, *, has_volumes: bool) -> None:
+        self._writes[ADOPTIONS, f"{self._node}/{slot}"] = _pack([has_volumes])
+
     def report_group(self, entry: GroupEntry) -> None:
         assert entry.record.home == self._node
         self._writes[GROUPS, f"{self._node}/{entry.group}"] = _pack(encode_entry(entry))
@@ -576,6 +580,7 @@ class Document:
             located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
             take_overs=tuple(registers(TAKE_OVERS, lambda key, raw: decode_take_over(_unpack(raw)))),
+            adoptions=frozenset(registers(ADOPTIONS, _adoption)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
             groups=tuple(registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], _unpack(raw)))),
@@ -771,6 +776,11 @@ def _hostname(key: str, raw: bytes) -> HostnameRecord:
 
 def _findings(key: str, raw: bytes) -> tuple[DataFinding, ...]:
     return decode_findings(_node(key), _unpack(raw))
+
+
+def _adoption(key: str, raw: bytes) -> tuple[Slot, bool]:
+    has_volumes, *_ = _unpack(raw)
+    return _slot(key.partition("/")[2]), has_volumes is True
 
 
 def _location(key: str, raw: bytes) -> Location:

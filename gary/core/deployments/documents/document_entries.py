@@ -29,6 +29,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/receives/<node>/<source>/<slot>
                                    the reply of <node>, which is the target of that move
   meta/takeovers/<node>            a take-over from Docker Compose that <node> has planned or finished
+  meta/adoptions/<node>/<slot>     whether the slot has got anonymous volumes in a take-over
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
   meta/holds/<node>/<address>      whether <node> holds a floating address
@@ -77,6 +78,7 @@ assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
 STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
 ADDRESSES = "addresses"
+ADOPTIONS = "adoptions"
 BACKUPS = "backups"
 ENDINGS = "endings"
 FINDINGS = "findings"

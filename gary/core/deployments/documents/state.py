@@ -41,6 +41,7 @@ from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
+from gary.spec.caches import has_only_anonymous_data
 from gary.spec.floating_addresses import users_by_address
 from gary.spec.stops import is_stopped
 
@@ -242,6 +243,8 @@ class State:
     hostname_records: tuple[HostnameRecord, ...] = ()
     take_overs: tuple[TakeOver, ...] = ()
     data_findings: tuple[DataFinding, ...] = ()
+    adoptions: frozenset[tuple[Slot, bool]] = frozenset()
+    """Whether each slot of a take-over has got anonymous volumes from Docker Compose."""
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -337,11 +340,15 @@ class State:
             for stopped in self.promises
             if stopped.is_stopped and self.service(stopped.slot) and stopped.generation.instance not in self.removed
             if not self.is_gone(stopped.node) and (stopped.node, stopped.slot) not in self.releases
+            if stopped.slot not in self.bound_by_adoption or not self._has_moved_from(stopped.node, stopped.slot)
             if not any(
                 other.claim > stopped.claim and (other.is_stopped or other.state is not PromiseState.WITHDRAWN)
                 for other in self.by_slot[stopped.slot]
             )
         }
+
+    def _has_moved_from(self, node: NodeId, slot: Slot) -> bool:
+        return slot in self.latest_moves and self.latest_moves[slot].to not in ("", node)
 
     def precedence(self, promise: Promise) -> tuple[bool, int, int, int, str]:
         """Return the sort key for competing promises on a slot: the node with the data wins, then
@@ -583,7 +590,21 @@ class State:
 
     def has_data(self, slot: Slot) -> bool:
         """Whether ``slot`` is stateful: the current spec has it write data that would be missing on another host."""
-        return service_of(slot) in self._with_data or slot in self._awaiting_export
+        return service_of(slot) in self._with_data or slot in self._awaiting_export or slot in self.bound_by_adoption
+
+    @cached_property
+    def adopted(self) -> frozenset[Slot]:
+        """The slots with anonymous volumes from Docker Compose. After a take-over by Gary 0.16, their promises tell."""
+        taken = {slot for record in self.take_overs if record.instance in self.instances for slot in record.slots}
+        unrecorded = taken.difference(slot for slot, _ in self.adoptions)
+        promises = (promise for slot in unrecorded for promise in self.by_slot.get(slot, ()))
+        shown = (promise.slot for promise in promises if promise.has_anonymous_data or promise.is_stopped)
+        return frozenset((*shown, *(slot for slot, has_volumes in self.adoptions if has_volumes)))
+
+    @cached_property
+    def bound_by_adoption(self) -> frozenset[Slot]:
+        """The ``adopted`` slots that have a home node for no other reason. Gary 0.16 takes them for stateless."""
+        return frozenset(slot for slot in self.adopted if (own := self.service(slot)) and has_only_anonymous_data(own))
 
     @cached_property
     def _awaiting_export(self) -> frozenset[Slot]:

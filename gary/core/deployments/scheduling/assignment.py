@@ -293,6 +293,8 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
     """
     if node := _other_node_with_volumes(state, own):
         return Withdrawal(DATA_ELSEWHERE, node)
+    if own.slot in state.bound_by_adoption and (home := home_of(state, own.slot)) not in ("", own.node):
+        return Withdrawal(DATA_ELSEWHERE, home)
     homes = recorded_home_nodes(state, own.slot)
     if not homes or own.node in homes | places(state, view, own.slot):
         return None

@@ -197,7 +197,10 @@ class Handover:
         """Whether ``slot`` must wait for this node while it is down, although no record makes this its home node.
 
         Anonymous volumes do not prevent a failover when a host dies. But a draining host is expected to come back.
+        Gary 0.16 ignores the home record of a slot that has only adopted volumes.
         """
+        if slot in state.bound_by_adoption:
+            return True
         advertising = self._node.advertising
         if not advertising.is_draining or advertising.is_leaving or state.format < formats.HOMES:
             return False
