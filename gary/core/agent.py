@@ -336,6 +336,10 @@ class Agent:
                 deployment.operated(ended.slot, container, error, now)
             if ended.container_id:
                 here.evaluate(deployment.id)  # Update its shared networks, since the container is gone.
+            if ended.container_id and not error:
+                state, wall_s = deployment.state, here.clock.wall_s()
+                if writes := here.data_uses.note_stopped(deployment.id, state, here.node, ended.slot, wall_s):
+                    here.persist(writes)
         else:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()

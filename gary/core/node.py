@@ -22,6 +22,7 @@ from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
 from gary.core.content.manager import ContentManager
+from gary.core.data_uses import DataUses
 from gary.core.deployments.data.data_gate import DataGate
 from gary.core.deployments.data.retained_records import homes_to_retain
 from gary.core.deployments.deployment import Deployment
@@ -141,6 +142,7 @@ class Node:
         self.invitations = Invitations(stored.records[Table.TRUST])
         self.tombstones = Tombstones(stored.records[Table.TOMBSTONE])
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
+        self.data_uses = DataUses(stored.records[Table.DEPLOYMENT])
         self.directories = KnownDirectories(stored.records[Table.DEPLOYMENT], self.persist)
         self.upgrade = Upgrade(stored, is_founded=boot.is_founded)
         self.swim = Swim(

@@ -50,6 +50,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "FreezeContainer": "resources.freeze",
     "StartCanary": "resources.start_canary",
     "SurveyEngine": "projects.survey",
+    "InspectData": "projects.inspect_data",
     "AdoptVolumes": "projects.adopt_volumes",
     "StopOthers": "projects.stop_others",
     "RemoveNetworks": "projects.remove_networks",

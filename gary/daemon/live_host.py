@@ -57,7 +57,7 @@ class LiveHost:
     @_handler
     async def export_data(self, request: ExportData) -> StoreContents:
         async with self._opened(request.store) as directory:
-            await self._importer.export(await _live(directory), request.owner, request.owned)
+            await self._importer.export(await _live(directory), request.owner, request.owned, request.kept)
             return await asyncio.to_thread(directory.contents)
 
     @_handler

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import time
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,8 +30,9 @@ from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, Origin, covers
 from gary.data.sandbox_check import check_copying
-from gary.data.staging import Copy, CopyRecords, Stage
+from gary.data.staging import Copy, CopyRecords, Stage, short_hash
 from gary.data.usage import measure
+from gary.identity import service_of
 from gary.mounts.network_storage import is_on_network
 from gary.runtime.errors import EngineUnavailable
 from gary.spec import Mount, MountType, Service, sources
@@ -188,7 +190,9 @@ class Importer:
                     await asyncio.to_thread(entry.place_staged)
             await entry.stage.remove()
 
-    async def export(self, live: LiveData, owner: DataOwner, owned: Collection[str]) -> None:
+    async def export(
+        self, live: LiveData, owner: DataOwner, owned: Collection[str], kept: Collection[str] = ()
+    ) -> None:
         """See ``ExportData``."""
         await check_copying("rsync")
         locator = await self._host.locator()
@@ -202,6 +206,9 @@ class Importer:
         pending = {entry.mount: entry for entry in entries if entry.mount not in done}
         for mount in pending:
             await asyncio.to_thread(_check_exportable, locator, owner, owned, mount)
+        for mount in [mount for mount in pending if _name_of(mount) in kept]:
+            beside = _beside(owner, pending.pop(mount), id)
+            pending[beside.mount] = beside
         data = tuple([await measured(entry, entry.mount) for entry in pending.values()])
         try:
             await self._staging.prepare(PrepareCopy(id, _recorded(owner, pending.values()), data, frozenset(pending)))
@@ -256,10 +263,24 @@ class Importer:
                 _log.warning("cannot remove the empty volume %s: %s", stage.volume, error.detail)
 
 
+def _name_of(mount: DataMount) -> str:
+    """Return the name of a mount in the lists of ``ExportData``."""
+    return anonymous_volumes_of(mount.slot) if mount.kind is DataKind.ANONYMOUS else mount.name
+
+
+def _beside(owner: DataOwner, entry: Entry, export_id: str) -> Entry:
+    """Return ``entry`` with the destination of data that is set aside, and without Compose's labels."""
+    mount = entry.mount
+    suffix = f".before-{time.strftime('%Y%m%d')}-{short_hash(export_id, mount.slot, mount.name)[:6]}"
+    if mount.kind is DataKind.ANONYMOUS:
+        mount = DataMount(DataKind.VOLUME, f"{owner.application}_{service_of(mount.slot)}", mount.slot)
+    return replace(entry, origin=replace(entry.origin, mount=replace(mount, name=mount.name + suffix), key=""))
+
+
 def _check_exportable(locator: DataLocator, owner: DataOwner, owned: Collection[str], mount: DataMount) -> None:
     """Raise unless ``mount`` is ``owned``, or is a volume of the application that has no data on this host."""
     is_anonymous = mount.kind is DataKind.ANONYMOUS
-    if (anonymous_volumes_of(mount.slot) if is_anonymous else mount.name) in owned:
+    if _name_of(mount) in owned:
         return
     if is_anonymous or mount.name.startswith(f"{owner.application}_"):
         if not locator.has(owner, mount):

@@ -5,14 +5,27 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
+from gary.core.io.project_requests import (
+    AdoptVolumes,
+    InspectData,
+    InspectedData,
+    RemoveNetworks,
+    StopOthers,
+    SurveyEngine,
+)
 from gary.daemon.io_failures import fails_with
+from gary.data.errors import DataError
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.other_containers import EngineSurvey
 from gary.runtime.projects import ProjectRuntime
 
 _handler = fails_with(RuntimeFailure)
+
+
+def _without_path(error: Exception) -> str:
+    """The node that asks may not know the names of the files."""
+    return str(error.strerror if isinstance(error, OSError) else error)
 
 
 class HostProjects:
@@ -24,6 +37,13 @@ class HostProjects:
     @_handler
     async def survey(self, request: SurveyEngine) -> EngineSurvey:
         return EngineSurvey() if self._runtime is None else await self._runtime.projects().survey()
+
+    @fails_with(RuntimeFailure, DataError, OSError, describe=_without_path)
+    async def inspect_data(self, request: InspectData) -> InspectedData:
+        from gary.daemon.data_inspection import inspect_data
+
+        volumes = await self._runtime.projects().volume_directories() if self._runtime and request.volumes else {}
+        return await asyncio.to_thread(inspect_data, request, volumes)
 
     @_handler
     async def adopt_volumes(self, request: AdoptVolumes) -> None:

@@ -35,18 +35,23 @@ def search(request: Search) -> tuple[str, ...]:
     return tuple(_content_hash(request, sought, deadline) for sought in request.sought)
 
 
-def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
+def find_path(salt: str, trail: tuple[str, ...], policy: Policy) -> str | None:
+    """Return the path with this ``trail``: empty if it is absent or not allowed, None if that is undecidable."""
     path = "/"
-    for step in sought.trail:
-        entry = _entry(path, request.salt, step)
+    for step in trail:
+        entry = _entry(path, salt, step)
         if entry is None:
-            leads_to_allowed = any(is_within(allowed, path) for allowed in request.policy.bind_dirs)
-            return HIDDEN if leads_to_allowed or not _is_declined(request.policy, path) else ""
+            leads_to_allowed = any(is_within(allowed, path) for allowed in policy.bind_dirs)
+            return None if leads_to_allowed or not _is_declined(policy, path) else ""
         if not entry:
             return ""
         path = entry
-    if _is_declined(request.policy, path):
-        return ""
+    return "" if _is_declined(policy, path) else path
+
+
+def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
+    if not (path := find_path(request.salt, sought.trail, request.policy)):
+        return HIDDEN if path is None else ""
     # An empty hash here means a dangling symbolic link, perhaps to a disk that is not mounted.
     return content_hash_of(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
 

@@ -71,6 +71,14 @@ class DockerProjects:
                 lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)))
             )
 
+    async def volume_directories(self) -> Mapping[str, tuple[str, str]]:
+        volumes = await self._connection.volumes()
+        with self._connection.translated():
+            return {
+                str(each["Name"]): (str(each["Mountpoint"]), (each.get("Labels") or {}).get(api.LABEL_DEPLOYMENT, ""))
+                for each in filter(self._is_plain, volumes)
+            }
+
     async def check_no_instance(self, application: str, service: str, mounts: Sequence[Mount]) -> None:
         """Raise ``StartRefused`` if Compose or Swarm runs ``service`` on the data of one of ``mounts``."""
         filters = ({"label": [f"{label}={application}"]} for label in (COMPOSE_PROJECT, SWARM_STACK))
@@ -178,13 +186,15 @@ class DockerProjects:
     def _resolved(self, container: OtherContainer) -> OtherContainer:
         return replace(container, mounts=tuple(replace(m, real_path=self._real_path(m.path)) for m in container.mounts))
 
+    def _is_plain(self, volume: Entry) -> bool:
+        """The directory of a volume with a driver or options is empty while it is not mounted."""
+        return volume.get("Driver") == "local" and not volume.get("Options") and not self._is_remote
+
     def _volume(self, volume: Entry) -> OtherVolume:
         name, labels = str(volume["Name"]), volume.get("Labels") or {}
         project = str(labels.get(COMPOSE_PROJECT) or labels.get(SWARM_STACK) or "")
         key = str(labels.get("com.docker.compose.volume") or name.removeprefix(f"{project}_")) if project else ""
-        # The directory of a volume with a driver or options is empty while it is not mounted.
-        is_plain = volume.get("Driver") == "local" and not volume.get("Options") and not self._is_remote
-        is_empty = is_plain and _is_empty(str(volume["Mountpoint"]))
+        is_empty = self._is_plain(volume) and _is_empty(str(volume["Mountpoint"]))
         return OtherVolume(name, project, key, str(labels.get(api.LABEL_DEPLOYMENT) or ""), is_empty)
 
 

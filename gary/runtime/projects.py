@@ -36,6 +36,9 @@ class Projects(Protocol):
         mount path. One that has lost the record of its ``adopt`` is adopted again.
         """
 
+    async def volume_directories(self) -> Mapping[str, tuple[str, str]]:
+        """Return each plain volume's directory on this host, and the ID of the deployment in its labels, by name."""
+
     async def adopt(self, slot: VolumeLabels, application: str, volumes: Mapping[str, str]) -> None:
         """Let the later containers of ``slot`` use these anonymous volumes, which are given by mount path."""
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from gary.core.io.io_requests import IoFailure, ProjectRequest
 from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
-from gary.runtime.other_containers import EngineSurvey, OtherContainer, OtherVolume
+from gary.runtime.other_containers import OtherContainer, OtherVolume
 
 REQUEST_S = 0.005
 STOP_S = 1.0
@@ -43,4 +43,4 @@ class Projects:
                     for each in self.containers
                 ]
                 return STOP_S, None
-        return REQUEST_S, EngineSurvey(tuple(self.containers), tuple(self.volumes))
+        raise AssertionError(f"unknown request: {request}")

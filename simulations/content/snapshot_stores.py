@@ -256,19 +256,21 @@ class SnapshotStores:
         _check_space(host)
         self._check_unused(host, request.store)
         data, live = host.data, _live(store)
-        if users_of(host, live.contents, self._clock.now):
-            raise ContentFailed("a container uses the destination")
         own = (f"{request.store.deployment}:", f"{request.owner.application}_")
+        names = {k: anonymous_volumes_of(k.split(":")[1]) if k.startswith(own[0]) else k for k in live.contents}
+        placed = {key: runs for key, runs in live.contents.items() if names[key] not in request.kept}
+        if users_of(host, placed, self._clock.now):
+            raise ContentFailed("a container uses the destination")
         for key in live.contents if request.owned else ():  # Gary 0.14 names nothing, and exports everything.
-            name = anonymous_volumes_of(key.split(":")[1]) if key.startswith(own[0]) else key
-            is_owned = any(is_within(name, owned) for owned in request.owned)
+            is_owned = any(is_within(names[key], owned) for owned in request.owned)
             if not is_owned and (key in data.contents or not key.startswith(own)):
                 raise ContentFailed(f"cannot export {key}")
-        data.set_aside += [data.contents[key] for key in live.contents if key in data.contents]
-        data.contents.update(live.contents)
-        data.replaced.update(live.contents.keys())
-        data.owners.update(dict.fromkeys(live.contents, request.store.deployment))
-        host.files.own.update(live.imprints)
+        data.set_aside += [data.contents[key] for key in placed if key in data.contents]
+        data.set_aside += [runs for key, runs in live.contents.items() if key not in placed]
+        data.contents.update(placed)
+        data.owners.update(dict.fromkeys(placed, request.store.deployment))
+        host.files.own.update({path: each for path, each in live.imprints.items() if path not in request.kept})
+        data.replaced.update(placed.keys())
 
     def _take(self, host: Host, store: SimulatedStore, request: TakeSnapshot) -> None:
         if request.name in store.snapshots:

@@ -30,12 +30,14 @@ from gary.core.content.io_requests import (
 )
 from gary.core.io.data_requests import KeepCopies
 from gary.core.io.io_requests import IoFailure, IoRequest
+from gary.core.io.project_requests import InspectData, SurveyEngine
 from gary.core.path_search import NETWORK, Search, SearchShared, trail
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Blob, Content, Image, Interruption, Source, Ticket
 from simulations.clock import Clock
+from simulations.content import surveys
 from simulations.content.backup_repositories import BackupRepositories
 from simulations.content.data_copies import DataCopies, Steps
 from simulations.content.fence_workers import FenceWorkers
@@ -95,6 +97,8 @@ class TransferWorkers:
             KeepFiles: self._keep_files,
             Search: self._search,
             SearchShared: self._search_shared,
+            SurveyEngine: surveys.survey_engine,
+            InspectData: surveys.inspect_data,
             **DataCopies(clock, network, counters, self._engine).handlers,
             **self.backups.handlers,
             **self.stores.handlers,
@@ -125,7 +129,7 @@ class TransferWorkers:
 
     def ask(self, host: Host, question: IoRequest[Any], on_done: Callable[[object], None]) -> None:
         """Start an IO request, and call ``on_done`` with the result or an ``IoFailure`` when it finishes."""
-        self.is_used |= not isinstance(question, Keep | KeepFiles | KeepCopies)
+        self.is_used |= not isinstance(question, Keep | KeepFiles | KeepCopies | SurveyEngine | InspectData)
         self._advance(host, host.life, self._handlers[type(question)](host, question), on_done)
 
     def upload(self, host: Host, ticket: Ticket, content: Content, on_done: Callable[[object], None]) -> None:

@@ -12,6 +12,7 @@ from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.content.manager import ContentManager
+from gary.core.data_uses import DataUses
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.events import EventLog
@@ -86,6 +87,7 @@ class CommandedNode(Protocol):
     deployments: dict[DeploymentId, Deployment]
     tombstones: Tombstones
     retained_data: RetainedData
+    data_uses: DataUses
     networks: Networking
     secrets: ExternalSecrets
     supply: ContentManager

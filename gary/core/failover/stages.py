@@ -11,7 +11,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Final
 
-from gary.core.failover.protocol import Position, Voter, revise, step_down
+from gary.core.failover.protocol import Position, Record, Voter, learn, revise, step_down
 from gary.core.failover.records import SavedGroup, SlotVersions, Stage
 from gary.identity import Slot
 
@@ -100,6 +100,11 @@ def note_exported(saved: SavedGroup) -> SavedGroup:
 def end_without_data(saved: SavedGroup, forced: Voter, slots: tuple[Slot, ...]) -> SavedGroup:
     """End a group whose home is lost. The node has ``forced`` a term only to say so, and its stage stays."""
     return replace(saved, voter=_ended(forced), slots=slots)
+
+
+def learn_end(saved: SavedGroup, record: Record) -> SavedGroup:
+    """Another node has exported the data of a removed application, so this node's copy is outdated."""
+    return replace(saved, voter=learn(saved.voter, record))
 
 
 def _ended(home: Voter) -> Voter:

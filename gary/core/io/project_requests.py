@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from gary.core.host.host_policy import Policy
 from gary.core.io.io_requests import ProjectRequest
+from gary.data.base import DataMount
+from gary.data.snapshots import Store
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey
 from gary.spec import Service
@@ -14,6 +17,46 @@ from gary.spec import Service
 @dataclass(frozen=True, slots=True)
 class SurveyEngine(ProjectRequest[EngineSurvey]):
     """Request to list all containers and named volumes of this host's engine."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataUsage:
+    """The disk usage of a volume or path. Unless it ``is_complete``, the size and the times may be higher.
+
+    ``written_s``: the newest modification time, which a copy keeps. ``changed_s``: the last change on this disk.
+    ``deployment``: the one for which Gary has created the volume. ``is_shared``: it is on network storage.
+    """
+
+    size_bytes: int = 0
+    written_s: float = 0.0
+    changed_s: float = 0.0
+    is_complete: bool = False
+    deployment: str = ""
+    is_shared: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class InspectedData:
+    """``ordinary``: the volumes and paths that are not empty, by name. ``stored``: the live data of each store."""
+
+    ordinary: Mapping[str, DataUsage]
+    stored: Mapping[Store, Mapping[DataMount, DataUsage]]
+
+
+@dataclass(frozen=True, slots=True)
+class InspectData(ProjectRequest[InspectedData]):
+    """Request to find data, and to measure it for at most ``limit_s``.
+
+    ``volumes``: salted hashes of their names. ``paths``: trails, as in ``Search``.
+    ``stores``: open ones, with their paths.
+    """
+
+    salt: str
+    volumes: frozenset[str]
+    paths: tuple[tuple[str, ...], ...]
+    policy: Policy
+    stores: Mapping[Store, str]
+    limit_s: float
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,11 +91,15 @@ class ExportData(IoRequest[StoreContents]):
     The live data may come from another host, so its records are not trusted. ``owned`` names what the export may
     replace: volumes, paths, and ``anonymous_volumes_of`` slots. It fails if the live data has any other mount,
     unless that becomes a new volume of the application.
+
+    ``kept`` names, in the same way, the ordinary data that stays in place. Its counterpart is exported beside it, under
+    the name of data that was set aside.
     """
 
     store: Store
     owner: DataOwner
     owned: frozenset[str] = frozenset()
+    kept: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
