@@ -117,6 +117,11 @@ def wait_and_report(
     warn_about_networks(status)
     for line in (*spread_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(*wrapped(line))
+    if "host_loss" in answer and "anonymous_data" in status:  # The plan cannot know an image that was not pulled yet.
+        from gary.core.client.image_volumes import anonymous_data_warnings
+
+        for warning in anonymous_data_warnings(status["anonymous_data"], answer):
+            print_stderr(*wrapped(f"warning: {warning}"))
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
     scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))

@@ -22,8 +22,8 @@ def test_a_database_waits_for_its_host_and_a_cache_does_not(hosts, moves):
         done = home.agent.run("deploy", write(home, project, file), "--take-over")
         said = " ".join(done.talk.split())
         assert done.exit_code == 0, said
-        assert "new has an anonymous volume, so it starts EMPTY" in said
-        assert "cache has an anonymous volume" not in said
+        assert [said.count(f"{name} has an anonymous volume") for name in ("new", "db", "cache")] == [1, 0, 0]
+        assert "db will not move if its host fails" in said
         if moves:
             other.agent.gary("remove", "shop")
             home.agent.gary("deploy", write(home, project, file))

@@ -82,6 +82,9 @@ class Shop:
 
 def test_the_slot_waits_for_its_host_for_any_length_of_time():
     it = Shop(DB, Service("web", image="web"))
+    for plan in (it.plan, it.deploy(dry_run=True)):
+        assert plan["host_loss"] == [{"service": "db", "outcome": "waits"}]
+        assert "'partition: heal' if they are only a cache" in plan["warnings"][0]
     assert [(row["source"], row["node"]) for row in it.ask("status")["data"]] == [("anonymous volumes", it.home.node)]
     assert [row["places"] for row in it.ask("placement")["slots"]] == [[it.home.node], []]
     assert "shop/db/1 would be left behind" in str(it.cluster.command(it.home, "leave", {}).error)
@@ -187,6 +190,7 @@ def test_a_cache_fails_over_and_does_not_return_to_old_contents():
     it.settle()
     assert (it.cluster.started(), it.ask("status")["services"][0]["labels"]) == (before, {})
     it.switch_off(it.home)
+    assert "anonymous" not in str(it.ask("status"))
     (it.first_run,) = it.seen()
     it.cluster.start(it.home)
     it.deploy(DB)
@@ -212,6 +216,14 @@ def test_a_take_over_by_the_last_release_gets_its_home_at_the_upgrade(upgraded, 
         it.ask("start")
         it.cluster.run(10.0)
     it.check_held_until_start_of(it.home)
+
+
+@pytest.mark.long
+def test_a_volume_that_compose_never_had_gets_no_home():
+    it = Shop(DB, Service("web", image="web"))
+    it.deploy(DB, Service("web", image="db"))
+    it.settle()
+    assert it.ask("status")["anonymous_data"] == ["web"]
 
 
 def warned(cluster, *services, **more):

@@ -202,7 +202,9 @@ async def _plan_mounts(
     else:
         spec = replace(spec, new_directories=())
     report_host_paths(state, given, spec, seeding)
-    seeding.waiting, seeding.warnings = waiting, [*seeding.warnings, *warnings]
+    adopted = with_retained(state, here.retained_data.of(id), here.node).adopted.union(seeding.adopted)
+    bound = deploy_warnings.adoption_warnings(spec, adopted)
+    seeding.waiting, seeding.warnings = waiting.union(bound), [*seeding.warnings, *warnings, *bound.values()]
     seeding.notes += notes
     return spec
 

@@ -48,6 +48,9 @@ async def _remove_volume(here: CommandedNode, name: str) -> None:
     with failing_as(ErrorCode.CONFLICT, f"cannot remove volume {name}: "):
         await here.tasks.io(RemoveVolume(row["runtime"], name))
     here.volume_is_gone(_deployment_of(here, volume), volume.application, name)
+    of_slot = [each for each, _ in _rows(here, seen) if each.is_anonymous and each.labels == volume.labels]
+    if volume.labels is not None and of_slot == [volume]:
+        here.volume_is_gone(volume.labels.deployment, volume.application, volume.labels.slot)
 
 
 def _rows(here: CommandedNode, seen: VolumesSeen) -> Iterable[tuple[Volume, Json]]:

@@ -67,7 +67,12 @@ class TakeOverPlan:
         """
         containers = tuple((slot, container.name) for slot, container in self.replaced.items())
         draft.take_over(TakeOver(generation.instance, self.node, containers))
-        assign_first(State(specs={generation: spec}), draft, self.replaced, self.node)
+        adoptions = {slot: bool(anonymous_volumes(container)) for slot, container in self.replaced.items()}
+        for slot, has_volumes in adoptions.items():
+            draft.adopt(slot, has_volumes=has_volumes)
+        assign_first(
+            State(specs={generation: spec}, adoptions=frozenset(adoptions.items())), draft, self.replaced, self.node
+        )
 
 
 def plan_take_over(
@@ -102,6 +107,7 @@ def plan_take_over(
         plan.homes = {slot: node for slot in replaced if has_home(services[service_of(slot)])}
         mounted = {mount.volume for container in replaced.values() for mount in container.mounts}
         plan.read_volumes = {name: node for name in only_read_volumes(spec) if name in mounted}
+    plan.adopted = [slot for slot, container in replaced.items() if anonymous_volumes(container)]
     plan.needless = sorted({mount.beside for each in spec.services for mount in _directories(each, replaced)})
     _report_leftovers(spec, take_over, search, plan)
     return spec, take_over

@@ -61,6 +61,7 @@ class Hosts:
 class MountPlan:
     """The plan for the bind mounts of a deploy, with notes and warnings for the user.
 
+    - ``adopted``: the slots that get anonymous volumes in a take-over.
     - ``homes``: the slots that must start on a host that already has their paths.
     - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
     - ``needless``: the writable mounts that the client can skip uploading.
@@ -71,6 +72,7 @@ class MountPlan:
     homes: dict[Slot, NodeId] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    adopted: list[Slot] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
     waiting: set[str] = field(default_factory=set)

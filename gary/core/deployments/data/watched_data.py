@@ -17,7 +17,7 @@ from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_da
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.data.base import DataKind, DataMount
 from gary.identity import NodeId, Slot
-from gary.spec import Mount, Partition, Service, sources
+from gary.spec import Mount, Partition, Service, caches, sources
 from gary.spec.host_data import is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
 
@@ -79,9 +79,12 @@ def _data_of(state: State, mount: Mount) -> DataMount:
 
 
 def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
-    """Whether the slot's anonymous volumes on ``node`` are its current data. A job's are only scratch space."""
+    """Whether the slot's anonymous volumes on ``node`` are its current data. A new job's are scratch space."""
     service, own = state.service(slot), state.promise(node, slot)
-    if service is None or state.spec is None or not may_have_anonymous_data(service) or is_job(state.spec, service):
+    if service is None or state.spec is None or not may_have_anonymous_data(service):
+        return False
+    is_cache = caches.LABEL in service.service_labels and not state.has_data(slot)
+    if is_cache or (is_job(state.spec, service) and slot not in state.adopted):
         return False
     is_here = own is not None and own.state is not PromiseState.WITHDRAWN
     return is_here or node in where(state, slot)
