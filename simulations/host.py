@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
 from gary.core.host.host_policy import Policy
+from gary.core.io.data_requests import GroupNames
 from gary.core.io.effects import Reply
 from gary.host_faults import HostFault
 from gary.identity import NodeId
@@ -59,6 +60,7 @@ class Host:
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
+    - ``volume_names``: the groups in the last ``KeepVolumeNames``.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
     - ``free_disk_share``: how much of its disk is reported as free.
     - ``is_joining``: the operator is trying to join it to the cluster.
@@ -141,6 +143,7 @@ class Host:
     content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
+    volume_names: tuple[GroupNames, ...] = ()
     lacks_btrfs: bool = False
     free_disk_share: float = 0.5
     fails_transfers: bool = False

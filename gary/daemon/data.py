@@ -24,13 +24,11 @@ from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.data.base import FoundData
-from gary.data.snapshots import StoreContents
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.images import ImageRuntime
 from gary.spec import Mount
 
 if TYPE_CHECKING:
-    from gary.core.io.snapshot_requests import DiscardLiveData
     from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
     from gary.daemon.feature_trials import FeatureTrials
@@ -82,11 +80,6 @@ class HostData:
             return None
         return await self.copies.keep(request)
 
-    async def discard_live(self, request: DiscardLiveData) -> StoreContents | IoFailure:
-        contents = await self.snapshots.discard_live(request)
-        await self.live.remove_helper_volumes()
-        return contents
-
     async def redirected(self, runtime: ContainerRuntime, request: StartRequest, *, runs: bool) -> StartRequest:
         """Return ``request`` with its replicated mounts, if any, in the live data. Raises ``RuntimeFailure``."""
         if request.replicated is None:
@@ -100,6 +93,8 @@ class HostData:
     async def close(self) -> None:
         if self._backups is not None:
             await self._backups.close()
+        if self._live is not None:
+            await self._live.names.close()
         if self._snapshots is not None:
             await self._snapshots.close()
 

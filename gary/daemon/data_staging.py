@@ -26,6 +26,7 @@ from gary.data.errors import DataError
 from gary.data.staging import Copy, CopyRecords, Stage, mount_key, short_hash
 from gary.data.usage import Usage, have_same_contents, measure
 from gary.printable import printable
+from gary.runtime import volume_links
 from gary.runtime.base import VolumeLabels, volume_name, with_confined_label
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType
@@ -141,8 +142,9 @@ class Staging:
         _resume(copy)
         for stage in stages:
             check_destination(locator, copy, stage)
-            found_there = paths.status(stage.destination)
-            may_be_equal = stage.is_file and found_there is not None and stat.S_ISREG(found_there.st_mode)
+            if (found_there := _at_destination(stage)) is None:
+                continue
+            may_be_equal = stage.is_file and stat.S_ISREG(found_there.st_mode)
             if not (
                 may_be_equal or disk_roots.is_vacant(stage.destination) or self._is_earlier_copy(locator, copy, stage)
             ):
@@ -191,7 +193,8 @@ class Staging:
             _repair_volume(stage)
 
     def _is_placed(self, copy: Copy, stage: Stage) -> bool:
-        return paths.status(stage.data) is None and self._records.placed_by(copy, stage) == copy.id
+        has_moved = paths.status(stage.data) is None and _at_destination(stage) is not None
+        return has_moved and self._records.placed_by(copy, stage) == copy.id
 
     def _is_earlier_copy(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
         volume = locator.storage.volumes.get(stage.volume)
@@ -217,7 +220,7 @@ class Staging:
 
     async def _must_set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
         """Whether the destination has an earlier copy, rather than nothing worth keeping. Raises for other data."""
-        found = await asyncio.to_thread(paths.status, stage.destination)
+        found = await asyncio.to_thread(_at_destination, stage)
         if found is None or await asyncio.to_thread(disk_roots.is_vacant, stage.destination):
             return False
         if stage.is_file and stat.S_ISREG(found.st_mode) and await have_same_contents(stage.data, stage.destination):
@@ -230,10 +233,11 @@ class Staging:
         if sets_aside:
             await self.set_aside(locator, copy, stage)
         if stage.volume:
-            if await self._provide(locator, copy, stage, stage.volume, like=stage.data) != stage.destination:
-                raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
-            await asyncio.to_thread(_repair_volume, stage)
-            await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
+            async with self._holds.placing:
+                if await self._provide(locator, copy, stage, stage.volume, like=stage.data) != stage.destination:
+                    raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
+                await asyncio.to_thread(_repair_volume, stage)
+                await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
         await asyncio.to_thread(self._rename_staged, copy, stage)
 
     async def _provide(self, locator: DataLocator, copy: Copy, stage: Stage, name: str, like: Path) -> Path:
@@ -334,6 +338,11 @@ def _can_rename(one: Path, other: Path) -> bool:
     points = paths.mount_points()
     mounts = [{point for point in points if path.is_relative_to(point)} for path in (one, other)]
     return mounts[0] == mounts[1] and one.stat().st_dev == other.stat().st_dev
+
+
+def _at_destination(stage: Stage) -> os.stat_result | None:
+    """Return the status of what the stage would replace. A linked volume counts as missing."""
+    return None if stage.volume and volume_links.target_of(stage.destination) else paths.status(stage.destination)
 
 
 def _is_disk_root(stage: Stage) -> bool:

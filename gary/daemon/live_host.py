@@ -12,21 +12,33 @@ from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.io.data_requests import DataOwner, FindData
-from gary.core.io.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import (
+    DiscardLiveData,
+    ExportData,
+    ExportedData,
+    FindExported,
+    ImportData,
+    ReserveSpace,
+    StartFromSnapshot,
+)
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import covered_targets
 from gary.daemon.io_failures import fails_with
 from gary.daemon.live_import import Importer, Original, check_parents, measured, size_of
 from gary.daemon.live_mounts import LiveMounts, owner_of, remove_helper_volumes
 from gary.daemon.snapshot_host import SnapshotHost
+from gary.daemon.volume_names import HostVolumeNames
 from gary.data import paths
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, Origin, covers
 from gary.data.snapshots import HeldSnapshot, Store, StoreContents
 from gary.data.store_directory import DATA, StoreDirectory, reading
+from gary.identity import is_one_off
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure, StartRefused
+from gary.runtime.projects import ProjectRuntime
 from gary.spec import Mount, MountType
 
 _handler = fails_with(DataError, RuntimeFailure, OSError, describe=paths.describe)
@@ -40,6 +52,19 @@ class LiveHost:
         self._removing_helpers = asyncio.Lock()
         self._importer = Importer(config, host)
         self._turns: WeakValueDictionary[Store, asyncio.Lock] = WeakValueDictionary()
+        self.names = HostVolumeNames(config, host, snapshots, self._importer, self._turn)
+
+    @_handler
+    async def start_from(self, request: StartFromSnapshot) -> StoreContents | IoFailure:
+        await self._stop_users(request.store)
+        return await self._snapshots.start_from(request)
+
+    @_handler
+    async def discard_live(self, request: DiscardLiveData) -> StoreContents | IoFailure:
+        await self._stop_users(request.store)
+        contents = await self._snapshots.discard_live(request)
+        await self._remove_helper_volumes()
+        return contents
 
     @_handler
     async def reserve_space(self, request: ReserveSpace) -> StoreContents:
@@ -57,6 +82,7 @@ class LiveHost:
     @_handler
     async def export_data(self, request: ExportData) -> StoreContents:
         async with self._opened(request.store) as directory:
+            await self.names.stop_users(request.store)
             await self._importer.export(await _live(directory), request.owner, request.owned, request.kept)
             return await asyncio.to_thread(directory.contents)
 
@@ -109,6 +135,9 @@ class LiveHost:
         async with self._mounts(request) as (directory, mounts):
             live, owner = mounts.live, mounts.owner
             check_parents(owner, mounts.group)
+            shared = [mount for mount in mounts.used_by_name() if mount.target in request.data_targets]
+            if shared and (runs or is_one_off(mounts.slot)) and isinstance(runtime, ProjectRuntime):
+                await runtime.projects().check_no_instance(request.application, request.service.name, shared)
             if runs and mounts.has_ordinary_container(request.name):
                 await runtime.stop(request.name, request.service.stop_grace_period_s)
                 mounts = replace(mounts, locator=await self._host.locator())
@@ -125,7 +154,12 @@ class LiveHost:
 
         return replace(request, service=replace(request.service, mounts=tuple(placed)), image_volume=image_volume)
 
-    async def remove_helper_volumes(self) -> None:
+    async def _stop_users(self, store: Store) -> None:
+        directory = await self._snapshots.open(store)
+        if await asyncio.to_thread(lambda: directory.has_live_data):
+            await self.names.stop_users(store)
+
+    async def _remove_helper_volumes(self) -> None:
         """Remove the helper volumes of discarded live data. They hold no data, so a failure is only logged."""
         try:
             async with self._removing_helpers:  # Otherwise one removal finds that another has been faster.
@@ -174,8 +208,12 @@ class LiveHost:
 
     @asynccontextmanager
     async def _opened(self, store: Store) -> AsyncIterator[StoreDirectory]:
-        async with self._turns.setdefault(store, asyncio.Lock()):
+        async with self._turn(store):
             yield await self._snapshots.open(store)
+        self.names.check_soon()
+
+    def _turn(self, store: Store) -> asyncio.Lock:
+        return self._turns.setdefault(store, asyncio.Lock())
 
 
 @asynccontextmanager

@@ -69,6 +69,12 @@ class LiveMounts:
             for used in self.locator.storage.mounts
         )
 
+    def used_by_name(self) -> list[Mount]:
+        """Return the slot's mounts whose live data a running container has through a linked volume."""
+        storage = self.locator.storage
+        linked = {used.volume for used in storage.mounts if used.is_running} - storage.volumes.keys()
+        return [mount for mount in self.service.mounts if (outer := self._outermost(mount)) and outer.name in linked]
+
     def upload_paths(self, ordinary: Collection[DataMount]) -> dict[str, Path]:
         """Return the place of each source with initial contents, unless it is in one of the ``ordinary`` mounts."""
         return {

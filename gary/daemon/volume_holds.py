@@ -23,9 +23,13 @@ _FULL_BYTES, _FULL_INODES = 10**7, 100
 
 
 class VolumeHolds:
-    """The holds of this agent. ``directory`` has their records."""
+    """The holds of this agent. ``directory`` has their records.
+
+    ``placing`` is locked from the creation of an empty volume until its hold, so that it is not taken for unused.
+    """
 
     def __init__(self, directory: Path, volumes: Callable[[], VolumeStore]) -> None:
+        self.placing = asyncio.Lock()
         self._directory = directory
         self._volumes = volumes
         self._lock = asyncio.Lock()
@@ -49,6 +53,10 @@ class VolumeHolds:
     def has(self, deployment: str, slot: str, volume: str) -> bool:
         """Whether a hold of the volume is recorded for the slot. It blocks."""
         return (self._directory / self._name(deployment, slot, volume)).exists()
+
+    def has_any(self, volume: str) -> bool:
+        """Like ``has``, for any deployment and slot."""
+        return any(record.name == self._name(*owner, volume) for record, owner in self._records())
 
     async def _is_disk_full(self) -> bool:
         places = (self._directory.parent, (await self._volumes().storage()).root)

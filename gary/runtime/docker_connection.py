@@ -9,8 +9,9 @@ import asyncio
 import json
 import math
 import socket
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import aiodocker
@@ -22,6 +23,7 @@ from gary.engine.client import REQUEST_S_MAX, EngineError
 from gary.engine.dialing import tls_context
 from gary.runtime import docker_api as api
 from gary.runtime.errors import EngineUnavailable
+from gary.runtime.volume_links import target_of
 
 NAME: Final = "docker"
 CONNECT_S_MAX: Final = 5.0
@@ -110,8 +112,22 @@ class Connection:
             return [entry._container for entry in await docker.containers.list(**parameters)]
 
     async def volumes(self, limit_s: float = REQUEST_S_MAX) -> list[dict[str, Any]]:
+        """Return the engine's volumes, except the linked ones, which have no data of their own."""
+        links = await self.links_among(volumes := await self.all_volumes(limit_s))
+        return [volume for volume in volumes if volume["Name"] not in links]
+
+    async def all_volumes(self, limit_s: float = REQUEST_S_MAX) -> list[dict[str, Any]]:
         with self.translated():
             return (await self.query("GET", "volumes", limit_s=limit_s))["Volumes"] or []
+
+    async def links_among(self, volumes: Iterable[Mapping[str, Any]]) -> dict[str, Path]:
+        """Return the paths of the linked volumes, by name. See ``gary.runtime.volume_links``."""
+        with self.translated():
+            named = (volume for volume in volumes if not api.is_anonymous(volume["Name"]))
+            local = {v["Name"]: v.get("Mountpoint") or "" for v in named if v.get("Driver") == "local"}
+        if not local:
+            return {}
+        return await asyncio.to_thread(lambda: {name: Path(path) for name, path in local.items() if target_of(path)})
 
     @asynccontextmanager
     async def stream(

@@ -11,6 +11,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from gary.data.errors import DataError
+from gary.runtime import docker_volume_links
 from gary.runtime.base import LABEL_CONFINED, VolumeLabels
 from gary.runtime.docker_api import LABEL_DEPLOYMENT, is_anonymous, summary_of
 from gary.runtime.docker_connection import Connection
@@ -35,18 +36,19 @@ class DockerVolumeStore:
         self._previous = previous
 
     async def storage(self) -> EngineStorage:
-        info, volumes = await self._connection.query("GET", "info"), await self._connection.volumes()
+        info, listed = await self._connection.query("GET", "info"), await self._connection.all_volumes()
+        links = await self._connection.links_among(listed)
+        volumes = [volume for volume in listed if volume["Name"] not in links]
         containers = await self._connection.containers(all=True)
         if self._connection.is_podman:  # Podman 4.3 lists mounts without their sources.
             containers = [entry | {"Mounts": await self._inspected_mounts(entry["Id"])} for entry in containers]
         with self._connection.translated():
             stored = {str(volume["Name"]): _stored(volume) for volume in volumes}
             slots = {slot for entry in (*volumes, *containers) if (slot := owner_of(entry))} | self._previous.keys()
+            plain = next((volume.path for volume in map(_stored, listed) if volume.path), "")
             return EngineStorage(
                 root=str(info["DockerRootDir"]),
-                volumes_dir=dirname(
-                    dirname(next((v.path for v in stored.values() if v.path), "") or await self._probe())
-                ),
+                volumes_dir=dirname(dirname(plain or await self._probe())),
                 owner_offset=_owner_offset(info),
                 volumes=stored,
                 mounts=tuple(_mounts(containers, volumes)),
@@ -67,13 +69,22 @@ class DockerVolumeStore:
             body: dict[str, object] = {"Name": name, "Labels": volume_labels(slot, application, mount)}
             if self._connection.is_podman:  # Otherwise the first start gives the root the image's owner and mode.
                 body["DriverOpts"] = {"o": "uid={},gid={}".format(*root_owner)}
-            volume = await self._connection.query("POST", "volumes/create", data=body)
+            volume = await docker_volume_links.create_volume(self._connection, body)
         if is_anonymous(name):
             self._previous.get(slot, {}).pop(normpath(mount.target), None)
         return str(volume["Mountpoint"])
 
     async def remove(self, name: str) -> None:
         await self._connection.send("DELETE", f"volumes/{quote(name)}")
+
+    async def links(self) -> dict[str, Path]:
+        return await self._connection.links_among(await self._connection.all_volumes())
+
+    async def remove_link(self, name: str, path: Path) -> None:
+        await docker_volume_links.remove_link(self._connection, name, path)
+
+    async def stop_users(self, name: str) -> list[str]:
+        return await docker_volume_links.stop_users(self._connection, name)
 
     async def hold(self, name: str, volume: str) -> None:
         if (labels := await self._labels(volume)) is None:

@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 from gary.data.base import DataMount
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey
-from gary.spec import Service
+from gary.spec import Mount, Service
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +38,9 @@ class Projects(Protocol):
 
     async def volume_directories(self) -> Mapping[str, tuple[str, str]]:
         """Return each plain volume's directory on this host, and the ID of the deployment in its labels, by name."""
+
+    async def check_no_instance(self, application: str, service: str, mounts: Sequence[Mount]) -> None:
+        """Raise ``StartRefused`` if Compose or Swarm runs ``service`` on the data of one of ``mounts``."""
 
     async def adopt(self, slot: VolumeLabels, application: str, volumes: Mapping[str, str]) -> None:
         """Let the later containers of ``slot`` use these anonymous volumes, which are given by mount path."""

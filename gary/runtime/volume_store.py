@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 from gary.runtime.base import VolumeLabels
@@ -47,7 +48,7 @@ class EngineStorage:
     - ``root``: the engine's own directory.
     - ``volumes_dir``: the directory that has one subdirectory for each volume.
     - ``owner_offset``: the host's user ID for a container's root, or None if the engine is rootless.
-    - ``volumes``: all volumes, by name.
+    - ``volumes``: all volumes except the linked ones, by name.
     - ``mounts``: the mounts of all containers, running or not, except holds.
     - ``anonymous``: for each slot, the anonymous volumes that its next container would get, by mount path.
     - ``labelled``: the same, if only the volumes' labels count, as they do once no container of the slot is left.
@@ -77,6 +78,15 @@ class VolumeStore(Protocol):
 
     async def remove(self, name: str) -> None:
         """Delete a volume, whoever created it."""
+
+    async def links(self) -> dict[str, Path]:
+        """Return the paths of the linked volumes, by name. See ``gary.runtime.volume_links``."""
+
+    async def remove_link(self, name: str, path: Path) -> None:
+        """Stop the users of a linked volume, and delete it. If a container refers to it, it becomes an empty one."""
+
+    async def stop_users(self, name: str) -> list[str]:
+        """Stop the running containers that mount a volume, and return their names."""
 
     async def hold(self, name: str, volume: str) -> None:
         """Run the container ``name``, unless it runs. It mounts ``volume``, so that a prune does not delete that.

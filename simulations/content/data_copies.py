@@ -15,6 +15,7 @@ from gary.core.io.data_requests import (
     Feature,
     FindData,
     KeepCopies,
+    KeepVolumeNames,
     OfferData,
     PrepareCopy,
     SwitchToCopy,
@@ -65,6 +66,7 @@ class DataCopies:
             CountCopied: self._count,
             SwitchToCopy: self._switch,
             KeepCopies: self._keep,
+            KeepVolumeNames: self._keep_names,
         }
 
     def _check(self, host: Host, request: CheckDataHost) -> Steps[int]:
@@ -179,6 +181,11 @@ class DataCopies:
         data.offers = {secret: offer for secret, offer in data.offers.items() if offer[0].copy in request.copies}
         data.held = request.held
         yield 0.0
+
+    def _keep_names(self, host: Host, request: KeepVolumeNames) -> Steps[tuple[()]]:
+        host.volume_names = request.groups
+        yield 0.0
+        return ()
 
     def _users(self, host: Host, keys: Collection[str]) -> list[Container]:
         return users_of(host, keys, self._clock.now)

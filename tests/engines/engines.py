@@ -310,6 +310,8 @@ class Engine:
             with contextlib.suppress(EngineError):  # another removal may be in progress
                 self.ask("DELETE", f"/containers/{container.id}?force=1&v=1")
         for volume in self.volumes():
+            if (path := self.machine.outside(self.data / "volumes" / volume / "_data")).is_symlink():
+                path.unlink()  # Docker does not remove the name of a replicated volume.
             self.ask("DELETE", f"/volumes/{volume}?force=1")
         for staging in self.data.glob(".gary-copy-*"):
             shutil.rmtree(staging)

@@ -244,7 +244,7 @@ def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, pr
     done = home.agent.run("restore", "shop")
     assert done.exit_code == 0, done.talk
     assert run_in(everyone, "db/1", "cat", *files).split() == ["saved"] * 4
-    assert "shop_data" not in home.engine.volumes()
+    assert home.docker("run", "--rm", "--network=none", "-vshop_data:/from", IMAGE, "cat", "/from/f") == "saved\n"
     assert not (project / "files").exists()
 
 

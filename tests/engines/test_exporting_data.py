@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.engines.by_name import marks, refusal
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 from tests.engines.requirement import docker_compose, require_btrfs
@@ -16,6 +17,7 @@ from tests.engines.requirement import docker_compose, require_btrfs
 pytestmark = pytest.mark.engine
 
 TIMEOUT_S = 60.0
+NAMES = ("shop_data", "explicit", "outside")
 TARGETS = ("/named", "/other", "/external", "/relative", "/bare")
 READ = f"for each in {' '.join(TARGETS)}; do echo $(cat $each/marks) $(stat -c %u:%g:%a $each $each/marks); done"
 
@@ -62,22 +64,20 @@ def test_compose_continues_with_the_exported_data_and_gary_with_what_compose_wro
         project.deploy()
         project.mark("gary")
         project.run(f"for each in {' '.join(TARGETS)}; do chown -R 70:71 $each; chmod -R 750 $each; done")
+        host.engine.prune_volumes()
+        assert [marks(host, name) for name in NAMES] == ["gary"] * len(NAMES)
         assert "export-data shop" in host.agent.run("remove", "shop").talk
 
-        host.docker("volume", "create", "outside")
-        project.compose("up", "--detach")
-        project.run("echo early > /named/marks")
-        refused = host.agent.run("export-data", "shop")
-        assert refused.exit_code == 5
-        assert "the running container shop-db-1" in refused.talk
-        project.compose("down")
-        host.docker("volume", "rm", "explicit", "outside")
+        hosts.eventually(lambda: marks(host) is None, TIMEOUT_S, "the name is an error")
+        host.engine.prune_volumes()
+        assert "export-data" in refusal(lambda: host.docker("volume", "rm", "shop_data"))
+        assert "file name too long" in refusal(lambda: project.compose("up", "--detach"))
 
         exported = host.agent.run("export-data", "shop")
         assert exported.exit_code == 0, exported.talk
         assert f"put the Compose file into {project.directory}" in exported.output
-        (aside,) = (word for word in exported.talk.split() if word.startswith("shop_data.before-"))
-        assert host.docker("run", "--rm", "--network=none", f"-v{aside}:/a", IMAGE, "cat", "/a/marks") == "early\n"
+        assert [marks(host, name) for name in NAMES] == ["gary"] * len(NAMES)
+        project.compose("down")
         hosts.eventually(lambda: not host.engine.containers(running=False), TIMEOUT_S, "no hold is left")
 
         mounts = exported.output[exported.output.index("  services:") :].partition("\n\n")[0]
@@ -89,4 +89,6 @@ def test_compose_continues_with_the_exported_data_and_gary_with_what_compose_wro
         project.compose("down")
 
         project.deploy()
+        assert "unable to remove" in refusal(lambda: project.compose("down", "--volumes"))
+        assert marks(host) == "gary compose"
         assert project.run(READ).splitlines() == ["gary compose 70:71:750 70:71:750"] * len(TARGETS)

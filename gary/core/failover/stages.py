@@ -123,4 +123,5 @@ def note_discarded(saved: SavedGroup) -> SavedGroup:
 
 def delete_store(saved: SavedGroup) -> SavedGroup:
     """Forget the data that an operator deletes. The terms stay, so that none is used twice."""
-    return replace(_after(Event.STORE_DELETED, saved), voter=step_down(saved.voter), start_from=None, has_store=False)
+    deleted = _after(Event.STORE_DELETED, saved)
+    return replace(deleted, voter=step_down(saved.voter), start_from=None, has_store=False, owned=())

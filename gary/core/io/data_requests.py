@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from typing import NamedTuple
 
 from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
-from gary.data.snapshots import HeldSnapshot
+from gary.data.snapshots import HeldSnapshot, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.spec import Service
 from gary.transfer.base import Interruption, Source, Ticket
@@ -147,3 +148,34 @@ class KeepCopies(IoRequest[None]):
 
     copies: frozenset[str]
     held: frozenset[tuple[str, str]] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class GroupNames:
+    """The usual names of one replicated group's volumes.
+
+    The host reserves the names of ``volumes``, and keeps those in ``owned`` that it has reserved before. With
+    ``is_live``, the former lead to the live data. A container that mounts any other reserved name fails to start.
+    """
+
+    store: Store
+    owner: DataOwner
+    owned: frozenset[str]
+    volumes: tuple[DataMount, ...] = ()
+    is_live: bool = False
+
+
+class NameEvent(NamedTuple):
+    store: Store
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class KeepVolumeNames(IoRequest[tuple[NameEvent, ...]]):
+    """Request to keep the names of ``groups`` for users' own containers, and to release all others. It never fails.
+
+    It runs until the next such request, or until it has events, after which it must be repeated. For all other requests
+    and for Gary's containers, a reserved name is a volume that does not exist.
+    """
+
+    groups: tuple[GroupNames, ...]

@@ -28,6 +28,7 @@ from gary.spec.host_data import is_within
 if TYPE_CHECKING:
     from gary.core.replication.batches import Batches
     from gary.core.replication.group import Group
+    from gary.core.replication.volume_names import VolumeNames
 
 
 class ReplicationManager:
@@ -43,6 +44,7 @@ class ReplicationManager:
         self._dropped: list[Group] = []
         """Dropped groups whose import may still be running. Their deployment's groups wait for that too."""
         self._batches: Batches | None = None
+        self._names: VolumeNames | None = None
         self._touched: dict[DeploymentId, None] = {}
         self._decided: dict[DeploymentId, object] = {}
         for deployment, group, raw in stored_records.read_groups(records):
@@ -53,6 +55,8 @@ class ReplicationManager:
                 continue
             if saved.voter.node == here.node:
                 self._saved.setdefault(deployment, {})[group] = saved
+        for deployment in self._saved:
+            self._note_names(deployment)
 
     def groups(self, deployment: DeploymentId) -> Mapping[str, Group]:
         """Return the deployment's groups by ID: those of its spec, and former ones of which this node has a record."""
@@ -96,6 +100,7 @@ class ReplicationManager:
         """Store the state of one of the ``removed_groups``."""
         store = saved.store
         self._saved.setdefault(store.deployment, {})[store.group] = saved
+        self._note_names(store.deployment)
         self._node.persist([stored_records.put_group(store.deployment, store.group, encode_saved(saved))], written)
 
     @contextmanager
@@ -134,6 +139,15 @@ class ReplicationManager:
             has_stopped = group.local.engine_away_since() is None and not self._node.engines.containers(deployment)
             if group.local.saved.is_fenced and has_stopped:
                 group.lease.remove_for_good()
+        self._note_names(deployment)
+
+    def _note_names(self, deployment: DeploymentId) -> None:
+        if self._names is None:
+            from gary.core.replication.volume_names import VolumeNames
+
+            self._names = VolumeNames(self._node)
+        groups, removed = self._groups.get(deployment, {}), self._saved.get(deployment, {})
+        self._names.note(deployment, groups.values(), removed.values())
 
     def look_soon(self, deployment: DeploymentId) -> None:
         if self.groups(deployment):
@@ -149,14 +163,17 @@ class ReplicationManager:
             for group in groups.values():
                 may_export = group.local.spec is not None or self._may_export(id, group)
                 group.advance(may_begin=not self._has_former_data(id), may_export=may_export)
+            self._note_names(id)
             if (decided := self._decisions(deployment)) != self._decided.get(id):
                 self._decided[id] = decided
                 self._node.evaluate(id)
 
     def flush(self) -> None:
-        """Send the groups' messages and fence requests. Call it at the end of each input."""
+        """Send the groups' messages, fence requests and volume names. Call it at the end of each input."""
         if self._batches is not None:
             self._batches.flush()
+        if self._names is not None:
+            self._names.flush()
 
     def _decisions(self, deployment: Deployment) -> object:
         state = deployment.state

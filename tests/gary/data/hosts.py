@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 import stat
@@ -80,6 +81,14 @@ class FakeDocker:
                 return web.json_response({"ApiVersion": "1.41", "MinAPIVersion": "1.12"})
             case "GET", ["info"]:
                 return web.json_response(self.info)
+            case "GET", ["containers", "json"] if wanted := json.loads(request.query.get("filters", "{}")).get(
+                "volume"
+            ):
+                users = [each for each in self.containers if each["Mounts"][0].get("Name") in wanted]
+                return web.json_response([each for each in users if each["State"] == "running"])
+            case "POST", ["containers", id, "stop"]:
+                next(each for each in self.containers if each["Id"] == id)["State"] = "exited"
+                return web.Response(status=204)
             case "GET", ["containers", "json"]:
                 return web.json_response(self.containers)
             case "GET", ["images", "localhost", "gary-hold:empty", "json"]:
@@ -92,7 +101,8 @@ class FakeDocker:
                 return web.json_response({"Volumes": list(self.volumes.values())})
             case "POST", ["volumes", "create"]:
                 body = await request.json()
-                self.create(body["Name"], body.get("Labels"))
+                if body["Name"] not in self.volumes:
+                    self.create(body["Name"], body.get("Labels"))
                 return web.json_response(self.volumes[body["Name"]])
             case "GET", ["volumes", name] if name in self.volumes:
                 return web.json_response(self.volumes[name])
