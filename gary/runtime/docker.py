@@ -53,6 +53,7 @@ from gary.runtime.docker_log_rotation import LogRotation
 from gary.runtime.docker_network_checks import DockerNetworkChecks
 from gary.runtime.docker_pull_stream import Pulls
 from gary.runtime.docker_stops import was_stopped
+from gary.runtime.docker_volume_links import create_volume
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,
@@ -454,7 +455,7 @@ class DockerRuntime:
             lambda: secrets.token_hex(32),
         )
         for missing in provision.missing:
-            await self._request("POST", "volumes/create", data=missing)
+            await create_volume(self._connection, missing)
         return provision.mounts
 
     async def _check_paths(self, service: Service) -> None:
