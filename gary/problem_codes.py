@@ -24,6 +24,8 @@ class ProblemCode(StrEnum):
     DATA_LEFT_BEHIND = "data_left_behind"
     DATA_NOT_REPLICATED = "data_not_replicated"
     DATA_UNREACHABLE = "data_unreachable"
+    SECOND_INSTANCE = "second_instance"
+    SECOND_INSTANCE_SUSPECTED = "second_instance_suspected"
     PROMOTION_NEEDED = "promotion_needed"
     COPY_DAMAGED = "copy_damaged"
     COPY_LATE = "copy_late"
@@ -68,6 +70,9 @@ _KINDS: dict[str, ProblemKind] = {
     # These say what an operator can do about a replica that has one of the problems above.
     ProblemCode.DATA_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="data"),
     ProblemCode.PROMOTION_NEEDED: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    # Two servers can destroy the data. Without the labels of Compose, it is only a guess that both are servers.
+    ProblemCode.SECOND_INSTANCE: ProblemKind(check="data", is_logged=True),
+    ProblemCode.SECOND_INSTANCE_SUSPECTED: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
     # Clients are served, but the loss of a host would cost more than the file allows.
     ProblemCode.COPY_DAMAGED: ProblemKind(degrades=False, check="replication"),
     ProblemCode.COPY_LATE: ProblemKind(degrades=False, check="replication"),

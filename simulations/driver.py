@@ -61,6 +61,7 @@ from gary.core.io.io_requests import (
     VolumesSeen,
     WatchPaths,
 )
+from gary.core.io.project_requests import StopOthers
 from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
 from gary.errors import StorageFailed
 from gary.host_faults import HostFault
@@ -70,6 +71,7 @@ from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Container, LogChunk, StartRequest
 from gary.runtime.docker_volumes import with_image_volumes
 from gary.runtime.errors import RuntimeFailure, StartRefused
+from gary.runtime.other_containers import OtherWriter
 from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
@@ -541,6 +543,8 @@ class Driver:
                     (INSPECT_S, IoFailure("the engine is down")) if is_away else host.projects.answer(question)
                 )
                 self._answer(host, life, delay_s, number, answer)
+                if isinstance(question, StopOthers):
+                    self.engine_changed(host)
             case StartCanary():
                 error = host.engine.start_error or host.canary_error
                 is_away = host.engine.is_down or host.engine_hangs
@@ -652,6 +656,9 @@ class Driver:
         if found and self._lies(host):
             found.pop(self._rng.randrange(len(found)))
         self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", found, capacity, at))
+        others = tuple(OtherWriter.of(c) for c in host.projects.containers if c.is_running and not c.deployment)
+        if isinstance(host.agent, Agent) and others != host.agent.here.engines.other_writers:
+            self._later(host, life, LOOK_S, lambda a, at: a.other_writers_seen(others, at))
         due = host.engine.next_change_s(now)
         if due is not None:
             self._schedule_listing(host, life, max(LOOK_PAUSE_S, due - now))

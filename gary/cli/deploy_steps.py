@@ -106,7 +106,7 @@ def wait_and_report(
 ) -> None:
     from gary.cli.deploy_wait import wait_until_converged
     from gary.cli.first_copies import copy_warnings
-    from gary.cli.output.problems import spread_warnings
+    from gary.cli.output.problems import replica_warnings
 
     started, name = time.monotonic(), str(answer.get("name"))
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
@@ -115,7 +115,7 @@ def wait_and_report(
         )
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
     warn_about_networks(status)
-    for line in (*spread_warnings(status), *copy_warnings(client, name, status)):
+    for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(*wrapped(line))
     if "host_loss" in answer and "anonymous_data" in status:  # The plan cannot know an image that was not pulled yet.
         from gary.core.client.image_volumes import anonymous_data_warnings

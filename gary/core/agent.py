@@ -23,7 +23,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary.core.advertising import Settings
 from gary.core.agent_restart_grace import WAIT_S
@@ -52,6 +52,9 @@ from gary.storage.base import Stored, Table
 from gossip import Effect as SwimEffect
 from gossip import Lane, Layered, Peer, Roll, Send, Swim, SwimConfig, Timer
 from gossip.transport import GUEST
+
+if TYPE_CHECKING:
+    from gary.runtime.other_containers import OtherWriter
 
 OBSERVE_S = 30.0
 RETRY_WRITE_S = 2.0
@@ -299,6 +302,17 @@ class Agent:
         if change.affects_all or change.deployments:
             here.advertising.publish_soon()
             here.orphans.look_soon()
+        return self._finish()
+
+    def other_writers_seen(self, others: Sequence[OtherWriter], now: float) -> list[Effect]:
+        """Record the running containers outside Gary that can write to a volume or a directory."""
+        here = self.here
+        here.clock.now = now
+        before, here.engines.other_writers = here.engines.other_writers, tuple(others)
+        if before != here.engines.other_writers:
+            for deployment in list(here.deployments.values()):
+                if others or deployment.state.data_findings:
+                    here.evaluate(deployment.id)
         return self._finish()
 
     def programs_seen(self, runtime: str, living: Collection[str], now: float) -> list[Effect]:

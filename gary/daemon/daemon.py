@@ -22,7 +22,7 @@ from dataclasses import replace
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary import __version__
 from gary.api.key_socket import KEY_SOCKET_LIMITS, KeySocketCommands
@@ -92,6 +92,7 @@ from gary.runtime.base import (
     load_runtime,
 )
 from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
+from gary.runtime.other_writers import SharedRuntime
 from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
 from gary.syscalls import malloc_trim
@@ -109,6 +110,9 @@ from gossip import (
     TransportFactory,
     load_transport,
 )
+
+if TYPE_CHECKING:
+    from gary.runtime.other_containers import OtherWriter
 
 ENGINE_RETRY_S = 1.0
 PROGRAMS_PAUSE_S = 3.0
@@ -155,6 +159,7 @@ class Daemon:
         self._reader_progressed = asyncio.Event()
         self._timers: dict[int, asyncio.TimerHandle] = {}
         self._refresh_needed: dict[str, asyncio.Event] = {}
+        self._others_due: dict[str, asyncio.Event] = {}
         self._engine_down: dict[str, asyncio.Event] = {}
         self._exits: dict[str, ExitWatch] = {}
         self._operations_running: Counter[str] = Counter()
@@ -268,7 +273,10 @@ class Daemon:
         self._perform(effects)
         for name, runtime in self._runtimes.items():
             self._refresh_needed[name], self._engine_down[name] = asyncio.Event(), asyncio.Event()
+            self._others_due[name] = asyncio.Event()
             self._spawn(self._watch(name, runtime))
+            if isinstance(runtime, SharedRuntime):
+                self._spawn(self._watch_other_writers(name, runtime))
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
                 self._exits[name] = ExitWatch(runtime, partial(self._report_exits, name))
@@ -720,7 +728,9 @@ class Daemon:
         capacity = await runtime.capacity()
         async with aclosing(runtime.changes()) as changes:
             await anext(changes)
-            listening = self._loop.create_task(_set_on_each(changes, self._refresh_needed[name]))
+            listening = self._loop.create_task(
+                _set_on_each(changes, self._refresh_needed[name], self._others_due[name])
+            )
             # The end of the stream also ends a listing, which ``docker.socket`` would keep for the next engine.
             tasks = listening, self._loop.create_task(self._list_on_request(name, capacity))
             try:
@@ -750,6 +760,20 @@ class Daemon:
         self._report_containers(name, containers, capacity, "")
         if name in self._exits:
             await self._exits[name].listed(containers)
+        self._others_due[name].set()
+
+    async def _watch_other_writers(self, name: str, runtime: SharedRuntime) -> None:
+        """Report the containers outside Gary after each event and listing. A stuck one must not delay listings."""
+        while True:
+            await self._others_due[name].wait()
+            self._others_due[name].clear()
+            try:
+                self._report_other_writers(await runtime.other_writers())
+            except RuntimeFailure as error:
+                _log.warning("cannot list the containers outside Gary: %s", error)
+
+    def _report_other_writers(self, others: Sequence[OtherWriter]) -> None:
+        self._enqueue(lambda agent, now: agent.other_writers_seen(others, now))
 
     async def _debounce(self, name: str) -> None:
         """Wait briefly for running container operations to finish, so that one listing covers a burst of events.
@@ -775,9 +799,10 @@ def _problem_gauges(agent: Agent) -> Mapping[str, Value]:
     return problem_gauges(agent.here)
 
 
-async def _set_on_each(changes: AsyncGenerator[None, None], event: asyncio.Event) -> None:
+async def _set_on_each(changes: AsyncGenerator[None, None], *events: asyncio.Event) -> None:
     async for _ in changes:
-        event.set()
+        for event in events:
+            event.set()
 
 
 def run(config: AgentConfig) -> int:

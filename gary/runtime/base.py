@@ -128,6 +128,7 @@ class Container:
     - ``hostname``: the hostname inside the container, or empty if it has none of its own.
     - ``is_stopped_by_hand``: it has exited because a client asked the running engine to stop it, as ``docker stop``
       does. A runtime may forget that, or never know it.
+    - ``command``: its program and arguments, if they are known.
     """
 
     id: str
@@ -146,6 +147,7 @@ class Container:
     exposed: tuple[str, ...] = ()
     hostname: str = ""
     is_stopped_by_hand: bool = False
+    command: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,6 +51,7 @@ from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker_log_rotation import LogRotation
 from gary.runtime.docker_network_checks import DockerNetworkChecks
+from gary.runtime.docker_other_writers import OtherWriters
 from gary.runtime.docker_pull_stream import Pulls
 from gary.runtime.docker_stops import was_stopped
 from gary.runtime.docker_volume_links import create_volume
@@ -75,6 +76,7 @@ if TYPE_CHECKING:
     from aiohttp import StreamReader
 
     from gary.runtime.docker_projects import DockerProjects
+    from gary.runtime.other_containers import OtherWriter
     from gary.runtime.volume_store import VolumeStore
 
 START_S_MAX: Final = 120.0
@@ -133,6 +135,9 @@ class DockerRuntime:
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max, lambda: self.data_root)
         self._log_rotation = LogRotation(self._connection, lambda id: _remember(self._own_events, id, "destroy"))
+        self._other_writers = OtherWriters(self._connection, is_remote=self._is_remote)
+        self._has_data = False
+        """Whether a container of Gary has had a writable mount. Until then, other containers do not matter."""
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
         self._images = DockerImages(self._connection, self._pulls.pull_now, registry_s_max)
@@ -234,6 +239,9 @@ class DockerRuntime:
                 self._details[id] = replace(detail, is_stopped_by_hand=is_stopped)
         return replace(container, is_stopped_by_hand=is_stopped)
 
+    async def other_writers(self) -> Sequence[OtherWriter]:
+        return await self._other_writers.current() if self._has_data else ()
+
     def _poll_soon(self) -> None:
         if self._poll is not None:
             self._poll.cancel()
@@ -261,6 +269,7 @@ class DockerRuntime:
         if read is None:
             return None
         summary, detail = read
+        self._has_data |= detail.has_writable_mounts
         detail = replace(detail, warning=self._warnings.get(summary.id, detail.warning))
         self._details[summary.id] = detail.following(self._details.get(summary.id))
         return summary.container(detail)
@@ -855,6 +864,7 @@ class DockerRuntime:
         try:
             async with self._connection.stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
                 self._own_events.clear()
+                self._other_writers.forget()
                 yield None
                 async for line in self._connection.lines(content):
                     event = api.event_of(line)
@@ -864,7 +874,10 @@ class DockerRuntime:
                     is_own = self._own_events.pop(event.container_id, None) == event.action
                     if is_own and (event.action == "start" or not is_known):  # A listing may have seen a deleted one.
                         continue
-                    if not event.has_our_label and not is_known:
+                    is_other = event.action == "rename" or (not is_known and event.action in ("start", "die", "died"))
+                    if is_other:
+                        self._other_writers.forget(event.container_id)
+                    if not event.has_our_label and not is_known and not (is_other and self._has_data):
                         continue
                     if event.ended:
                         # Drop the cached details. If the container restarts before the next listing, they would look

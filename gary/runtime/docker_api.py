@@ -430,6 +430,8 @@ class Detail:
     """
     exposed: tuple[str, ...] = ()
     hostname: str = ""
+    command: tuple[str, ...] = ()
+    has_writable_mounts: bool = False
     is_stopped_by_hand: bool | None = None
     """None until the engine's events have been read."""
 
@@ -485,6 +487,7 @@ class Summary:
             is_paused=self.is_paused,
             exposed=detail.exposed,
             hostname=detail.hostname,
+            command=detail.command,
         )
 
 
@@ -563,8 +566,15 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         inferred_health=inferred,
         exposed=tuple(sorted(map(str, body["Config"].get("ExposedPorts") or ()))),
         hostname=str(body["Config"].get("Hostname") or ""),
+        command=command_of(body),
+        has_writable_mounts=any(mount.get("RW") for mount in body.get("Mounts") or ()),
     )
     return summary, detail
+
+
+def command_of(body: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the program and the arguments of an inspected container."""
+    return tuple(map(str, (body.get("Path"), *(body.get("Args") or ()))))
 
 
 def is_anonymous(volume: str) -> bool:

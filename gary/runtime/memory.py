@@ -289,6 +289,7 @@ class MemoryEngine:
             anonymous_volumes=volumes,
             exposed=exposed,
             hostname=hostname,
+            command=(*(service.entrypoint or ()), *(service.command or ())),
         )
         record = self._records[id] = _Record(container, service, behaviour)
         self._changed()

@@ -7,7 +7,7 @@ programs. ``is_instance`` tells the two cases apart.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields
 from posixpath import normpath
 from typing import Any, Final
 
@@ -19,6 +19,8 @@ from gary.transfer.image_identity import source_of
 
 COMPOSE_PROJECT: Final = "com.docker.compose.project"
 SWARM_STACK: Final = "com.docker.stack.namespace"
+SHARES_DATA: Final = "gary.shares-data"
+"""The label of a container that shares a service's data on purpose."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,17 @@ class OtherContainer:
         """Return those of ``mounts`` to whose data this container can write."""
         own = [mount for mount in self.mounts if mount.is_writable]
         return [mount for mount in mounts if any(each.has_source_of(application, mount) for each in own)]
+
+
+@dataclass(frozen=True, slots=True)
+class OtherWriter(OtherContainer):
+    """A running container with its program and arguments. These may have secrets, so they stay on its host."""
+
+    command: tuple[str, ...] = field(default=(), repr=False)
+
+    @classmethod
+    def of(cls, container: OtherContainer) -> OtherWriter:
+        return cls(**{each.name: getattr(container, each.name) for each in fields(container)})
 
 
 @dataclass(frozen=True, slots=True)

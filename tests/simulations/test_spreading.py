@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.cli.output.problems import spread_warnings
+from gary.cli.output.problems import replica_warnings
 from gary.core.commands.doctor.conditions import application_findings
 from simulations.cluster import Cluster
 from simulations.network import Link
@@ -31,7 +31,7 @@ def test_replicas_on_one_host_are_a_problem_only_while_another_host_could_take_o
     cluster.run(10.0)
     status = cluster.answer(host, "status", {"app": "shop"})
     assert (status["state"], [row["code"] for row in status["other_problems"]]) == ("whole", ["replicas_not_spread"])
-    (warning,) = spread_warnings(status)
+    (warning,) = replica_warnings(status)
     assert "all 2 replicas of shop/web run on n0" in warning
     assert warning.endswith("run: gary rebalance shop")
     (finding,) = application_findings([status])

@@ -33,15 +33,15 @@ def causes_with_fixes(answer: Answer) -> list[str]:
 def other_titles(answer: Answer) -> list[str]:
     """Name the problems that do not make an application degraded, above the sections that explain them."""
     rows = rows_of(answer, "other_problems")
-    return [_with_fix(row) if _is_about_spread(row) else cell(row.get("title")) for row in rows]
+    return [_with_fix(row) if _has_no_section(row) else cell(row.get("title")) for row in rows]
 
 
-def _is_about_spread(row: Answer) -> bool:
-    return row.get("code") == ProblemCode.REPLICAS_NOT_SPREAD
+def _has_no_section(row: Answer) -> bool:
+    return row.get("code") in (ProblemCode.REPLICAS_NOT_SPREAD, ProblemCode.SECOND_INSTANCE_SUSPECTED)
 
 
-def spread_warnings(answer: Answer) -> list[str]:
-    return [f"warning: {_with_fix(row)}" for row in rows_of(answer, "other_problems") if _is_about_spread(row)]
+def replica_warnings(answer: Answer) -> list[str]:
+    return [f"warning: {_with_fix(row)}" for row in rows_of(answer, "other_problems") if _has_no_section(row)]
 
 
 def other_lines(summary: Answer) -> list[str]:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from gary.core.io.effects import CreateContainer, StartContainer, StopContainer
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Capacity, Container, ContainerState, StartRequest
 from gary.spec import RuntimeName, Service
+
+if TYPE_CHECKING:
+    from gary.runtime.other_containers import OtherWriter
 
 START_ENGINE = (
     "start the container engine and give the agent's user access to its socket; the agent does not need a restart"
@@ -89,6 +93,8 @@ class Engines:
     ) -> None:
         self._engines = {name: _Engine() for name in runtimes}
         self.names = tuple(self._engines)
+        self.other_writers: tuple[OtherWriter, ...] | None = None
+        """The running containers outside Gary that have a writable mount. None until an engine has listed them."""
         self._operations: dict[int, PendingOperation] = {}
         self._started_at = 0.0
         self._are_named = are_named

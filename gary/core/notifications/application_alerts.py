@@ -20,6 +20,8 @@ from gary.problem_codes import ProblemCode
 from gary.reasons import describe
 from gary.shell_commands import shell_command
 
+SECOND_INSTANCE_S = 5.0
+"""After a take-over, a busy engine may list the stop of Compose's container later than the start of Gary's."""
 LASTING_S = 60.0
 """What Gary repairs within this time is not reported."""
 PILED_S = 300.0
@@ -34,7 +36,8 @@ def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     id, state, view = deployment.id, deployment.state, deployment.view()
     names, plan = here.cluster.display_name, partial(advertised_relocations, here.cluster, here.networks, state, view)
     for problem in problems(state, view, here.cluster.paths, names, here.clock.wall_s(), relocations=plan):
-        yield from _degraded(here, id, state, problem) if problem.degrades else _failed(id, problem)
+        has_own_alert = not problem.degrades or problem.code == ProblemCode.SECOND_INSTANCE
+        yield from _failed(id, problem) if has_own_alert else _degraded(here, id, state, problem)
     yield from _failovers(here, id, state)
 
 
@@ -123,6 +126,11 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
         case ProblemCode.REPLICAS_NOT_SPREAD:
             yield Alert(_about(Kind.PILED, id, problem.item), title, f"{_capitalised(problem.cause)}.", action, PILED_S)
+        case ProblemCode.SECOND_INSTANCE | ProblemCode.SECOND_INSTANCE_SUSPECTED:
+            subject, detail = _about(Kind.SECOND_INSTANCE, id, problem.item), f"{_capitalised(problem.cause)}."
+            yield Alert(
+                subject, title, detail, action, SECOND_INSTANCE_S if problem.degrades else LASTING_S, problem.code
+            )
         case ProblemCode.BACKUP_FAILED:
             yield Alert(Subject(Kind.BACKUP, id), title, problem.cause, action)
         case ProblemCode.BACKUP_OVERDUE:

@@ -45,6 +45,7 @@ class Kind(StrEnum):
     DEGRADED = "degraded"
     DAMAGED = "damaged"
     OTHER_DATA = "other-data"
+    SECOND_INSTANCE = "second-instance"
     UNREPLICATED = "unreplicated"
     LATE = "late"
     UPDATE = "update"

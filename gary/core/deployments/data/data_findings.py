@@ -7,26 +7,35 @@ from dataclasses import dataclass
 from typing import Any
 
 from gary.identity import NodeId, Slot
+from gary.problem_codes import ProblemCode
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class DataFinding:
-    """``code`` is a ``ProblemCode``. ``name``: that of the ``DataMount``, or empty for all anonymous volumes."""
+    """``code`` is a ``ProblemCode``. ``name``: that of the ``DataMount``, or empty for all anonymous volumes.
+
+    A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
+    """
 
     node: NodeId
     slot: Slot
     code: str
     name: str
     cause: str
+    fix: str = ""
+
+    @property
+    def is_about_instance(self) -> bool:
+        return self.code in (ProblemCode.SECOND_INSTANCE, ProblemCode.SECOND_INSTANCE_SUSPECTED)
 
 
 def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:
-    return [[each.slot, str(each.code), each.name, each.cause] for each in findings]
+    return [[each.slot, str(each.code), each.name, each.cause, each.fix] for each in findings]
 
 
 def decode_findings(node: NodeId, entries: Any) -> tuple[DataFinding, ...]:
     """Raises ``ValueError`` or ``TypeError``."""
-    fields = [(slot, code, name, cause) for slot, code, name, cause, *_ in entries]
+    fields = [(slot, code, name, cause, *more[:1]) for slot, code, name, cause, *more in entries]
     if not all(isinstance(text, str) for each in fields for text in each):
         raise TypeError("invalid data finding: expected strings")
     return tuple(DataFinding(node, *each) for each in fields)

@@ -38,7 +38,7 @@ from gary.data.base import DataKind, DataMount
 from gary.identity import Claim, DeploymentId, Slot
 from gary.problem_codes import ProblemCode
 from gary.runtime.base import ContainerState
-from gary.spec import Service
+from gary.spec import RuntimeName, Service
 
 LOOK_AGAIN_S: Final = 50.0
 """A little less than the time between two periodic evaluations, so that the gate needs no timer of its own."""
@@ -58,7 +58,8 @@ class DataGate:
         self._id = id
         self._node = here
         self._replication = replication
-        self._findings = {each for each in replication.state.data_findings if each.node == here.node}
+        own = (each for each in replication.state.data_findings if each.node == here.node)
+        self._findings = {each for each in own if not each.is_about_instance}
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
         self._watched: tuple[State, WatchedData] | None = None
@@ -331,12 +332,23 @@ class DataGate:
         self._node.events.tell("volumes", cause, deployment=self._replication.state.name, slot=slot)
         self._node.evaluate(self._id)
 
+    def _second_instances(self, published: set[DataFinding]) -> set[DataFinding]:
+        here, others = self._node, self._node.engines.other_writers
+        if others is None or here.engines.away_since(RuntimeName.DOCKER) is not None:
+            return {each for each in published if each.is_about_instance}
+        if not others:
+            return set()
+        from gary.core.deployments.containers.second_instances import second_instances
+
+        return second_instances(self._replication.state, here.node, here.engines.containers(self._id), others)
+
     def _publish(self) -> None:
         here, replication = self._node, self._replication
         published = {each for each in replication.state.data_findings if each.node == here.node}
-        if published != self._findings and replication.state.format >= formats.UNKNOWN_KEYS:
+        findings = self._findings | self._second_instances(published)
+        if published != findings and replication.state.format >= formats.UNKNOWN_KEYS:
             draft = replication.document.draft()
-            draft.record_findings(sorted(self._findings))
+            draft.record_findings(sorted(findings))
             replication.write(draft, here.clock.now)
 
 

@@ -111,7 +111,7 @@ def problems(
         *_of_ports(state, view, paths),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
-        *_of_findings(state, view),
+        *_of_findings(state, view, names),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
@@ -241,7 +241,7 @@ def _of_runs(state: State, view: ClusterView, now_s: float) -> Iterator[Problem]
             )
 
 
-def _of_findings(state: State, view: ClusterView) -> Iterator[Problem]:
+def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Problem]:
     for each in (each for each in state.data_findings if each.node in view.alive and not state.is_gone(each.node)):
         name, accept = f"{state.name}/{each.slot}", shell_command("gary accept {}/{}", state.name, each.slot)
         match each.code:
@@ -255,6 +255,10 @@ def _of_findings(state: State, view: ClusterView) -> Iterator[Problem]:
             case ProblemCode.DATA_LEFT_BEHIND:
                 title = f"{name} has started without its anonymous volumes"
                 fix = f"copy what you need from there, and give such volumes a name in the file; then run: {accept}"
+            case ProblemCode.SECOND_INSTANCE:
+                title, fix = f"{name} runs twice on {names(each.node)}", each.fix
+            case ProblemCode.SECOND_INSTANCE_SUSPECTED:
+                title, fix = f"{name} may be running twice on {names(each.node)}", each.fix
             case _:
                 continue  # A later version has found it.
         yield Problem(each.node, each.code, each.cause, fix, title, each.slot)
