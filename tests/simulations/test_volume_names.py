@@ -24,8 +24,11 @@ def test_a_former_home_that_boots_never_opens_the_name(it: Console, partition: P
     assert [host for host in it.cluster.hosts if name_on(host) == "live"] == [it.home]
     assert name_on(fail_over(it)) == "live"
     it.home.volume_names = ()
+    it.cluster.cut(it.home)  # So that it opens its store before it hears of the new home.
     it.cluster.start(it.home)
-    assert not it.cluster.run_until(lambda: name_on(it.home) == "live", 10.0, step_s=0.002)
+    assert not it.cluster.run_until(lambda: name_on(it.home) == "live", 2.0)
+    it.cluster.heal()
+    assert not it.cluster.run_until(lambda: name_on(it.home) == "live", 10.0, step_s=0.01)
     assert name_on(it.home) == "error"
 
 
