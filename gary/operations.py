@@ -299,6 +299,7 @@ DEPLOY = Operation(
     "POST /v1/deployments",
     *_CHANGE,
     Field("take_over", flag, False),
+    Field("use_data", strings, None),
     traits=_MAY_BE_NEW,
 )
 REMOVE = Operation("remove", {_ADMIN: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
@@ -319,6 +320,8 @@ MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy.deploy_disk_estimate:
 SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
 SEARCH_PROJECT = Operation("search_project", {_NODE: "mounts.project_search:answer"}, "", *_PROJECT)
+_SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", strings), Field("measures", flag, False))
+SEARCH_DATA = Operation("search_data", {_NODE: "data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT)
 
 # Images and files
 
@@ -424,8 +427,11 @@ EXPORT_LEFT_DATA = Operation(
     "export_left_data",
     {_NODE: "replication.export_host:export"},
     "",
-    *(_REMOVED, Field("groups", mapping), Field("claim", array)),
+    *(_REMOVED, Field("groups", mapping), Field("claim", array), Field("kept", strings, None)),
     traits=_UNINTERRUPTIBLE,
+)
+END_LEFT_GROUPS = Operation(
+    "end_left_groups", {_NODE: "replication.export_host:learn_ends"}, "", _ID, Field("records", mapping)
 )
 
 # Backups

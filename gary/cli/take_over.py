@@ -48,7 +48,12 @@ class TakeOver:
         ]
         for container in reversed(self._replaced()):
             lines.append(f"     {container['slot']} replaces {container['name']}")
-            lines += [f"       {each['target']} stays on {each['source']}" for each in rows_of(container, "data")]
+            service = self.spec.service(str(container["service"]))
+            verb = "gets the data of" if service is not None and service.replicate else "stays on"
+            lines += [f"       {each['target']} {verb} {each['source']}" for each in rows_of(container, "data")]
+        if replicated := [service.name for service in self.spec.services if service.replicate]:
+            lines.append(f"     The data of {', '.join(replicated)} first moves into replicated storage.")
+            lines.append("     The originals are kept as NAME.before-DATE-ID.")
         print_stderr(*lines)
         if asks:
             confirm("The application is down between steps 2 and 3. Continue?")

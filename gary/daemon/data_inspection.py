@@ -24,8 +24,9 @@ _NOT_DATA = (*disk_roots.OWN, "lost+found")
 
 def inspect_data(request: InspectData, volumes: Mapping[str, tuple[str, str]]) -> InspectedData:
     """``volumes``: the result of ``Projects.volume_directories``. Raises ``DataError`` or ``OSError``."""
-    places = {name: place for name, place in volumes.items() if salted_hash(request.salt, name) in request.volumes}
-    paths = (find_path(request.salt, trail, request.policy) for trail in request.paths)
+    search = request.paths
+    places = {name: place for name, place in volumes.items() if salted_hash(search.salt, name) in request.volumes}
+    paths = (find_path(search.salt, each.trail, search.policy) for each in search.sought)
     places |= {path: (os.path.realpath(path), "") for path in paths if path}
     entries = {store: LiveData(Path(path, LIVE, DATA)).filled() for store, path in request.stores.items()}
     limit_s = request.limit_s / max(1, len(places) + sum(map(len, entries.values())))

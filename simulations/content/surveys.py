@@ -28,7 +28,7 @@ def survey_engine(host: Host, request: SurveyEngine) -> Steps[EngineSurvey]:
 
 def inspect_data(host: Host, request: InspectData) -> Steps[InspectedData]:
     yield REQUEST_S
-    contents, salt = host.data.contents, request.salt
+    contents, salt = host.data.contents, request.paths.salt
 
     def usage(runs: Contents, deployment: str = "") -> DataUsage:
         at_s = max((host.wall_offset_s + run.started_s for run in runs), default=0.0)
@@ -43,7 +43,7 @@ def inspect_data(host: Host, request: InspectData) -> Steps[InspectedData]:
     }
     for path in sorted({*contents, *host.files.own}):
         has_data = contents.get(path) or host.files.own.get(path, EMPTY) != EMPTY
-        if path.startswith("/") and has_data and trail(salt, path) in request.paths:
+        if path.startswith("/") and has_data and any(each.trail == trail(salt, path) for each in request.paths.sought):
             ordinary[path] = usage(contents.get(path, ()))
     stored = {
         store: {_mount_of(store, key): usage(runs) for key, runs in (host.data.live(store) or Tree()).contents.items()}

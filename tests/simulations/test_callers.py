@@ -30,7 +30,7 @@ _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats lock_repository_creation order search_paths search_project share_notices version
-    check_grant export_left_data report_left_data
+    check_grant end_left_groups export_left_data report_left_data search_data
 """
 PERMITTED = {
     "socket": f"""
@@ -74,6 +74,8 @@ AFTER_0_14 = {
     "lock_repository_creation",
     "plan_expulsion",
     "search_project",
+    "search_data",
+    "end_left_groups",
     "share_notices",
 }
 _REFUSAL = re.compile(

@@ -203,14 +203,14 @@ def test_a_removal_during_or_after_a_move_loses_no_write(it: Console, after_s: f
     assert "compose" in [run.host for run in live_data(host)]
 
 
-def test_a_deploy_during_an_export_gets_the_data(it: Console) -> None:
+def test_a_deploy_during_an_export_waits_for_it_and_gets_the_data(it: Console) -> None:
     it.begin(Partition.HOLD, 2)
     remove(it)
     it.home.timing.engine_late_s = 3.0
     number = it.cluster.post(it.at, "export_data", {"application": "shop"})
     it.cluster.run(1.0)
     assert it.world.deploy(database(Partition.HOLD)) is it.home
-    assert "deployed again" in it.at.replies[number][-1].error["error"]["message"]
+    assert it.at.replies[number][-1].error is None
     it.cluster.run(20.0)
     assert it.writers()[:2] == [it.home.name] * 2
 

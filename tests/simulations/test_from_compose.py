@@ -124,7 +124,7 @@ def test_data_on_several_hosts_is_refused_until_a_constraint_chooses_one():
     first, second = cluster.hosts[1:3]
     first.projects.volumes = second.projects.volumes = [SHOP_DATA]
     said = refusal(cluster, shop())
-    assert f"shop_data on {first.name}, {second.name}" in said
+    assert all(f"shop_data on {host.name} (" in said for host in (first, second))
     assert "node.hostname == HOST" in said
     answer = deploy(cluster, shop(replace(DB, constraints=on(second))))
     assert f"shop_data has data on {first.name}" in " ".join(answer["warnings"])
@@ -148,7 +148,7 @@ def test_a_removed_application_returns_to_its_own_data_and_names_the_other():
     cluster.hosts[3].projects.volumes = [SHOP_DATA]
     answer = deploy(cluster, shop())
     assert cluster.running() == {"db/1": [cluster.hosts[1].name]}
-    assert f"shop_data has data on {cluster.hosts[3].name}" in " ".join(answer["warnings"])
+    assert f"not with the older shop_data on {cluster.hosts[3].name}" in " ".join(answer["warnings"])
 
 
 def test_a_project_with_another_name_is_named():
@@ -390,11 +390,12 @@ def test_a_take_over_continues_after_a_crash_at_any_step(after_s, with_host):
 
 
 @pytest.mark.long
-def test_a_take_over_outranks_the_data_of_an_earlier_deploy():
+def test_a_take_over_outranks_the_data_of_an_earlier_deploy_only_by_choice():
     project = Project()
     deploy(project.cluster, shop(replace(DB, constraints=on(project.cluster.hosts[1]))))
     remove(project.cluster)
-    request(project.cluster, project.spec, take_over=True)
+    assert f"add --use-data {project.host.name}" in refusal(project.cluster, project.spec, take_over=True)
+    request(project.cluster, project.spec, take_over=True, use_data=[project.host.name])
     project.finish()
 
 

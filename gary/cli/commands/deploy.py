@@ -114,6 +114,17 @@ def deploy(
             ),
         ),
     ] = False,
+    use_data: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--use-data",
+            metavar="HOST[:APP]",
+            help=(
+                "Start on this data if the deploy could mean several sets. The error lists the choices, and the other "
+                "data is kept; repeatable."
+            ),
+        ),
+    ] = None,
     no_way_back: Annotated[
         bool,
         typer.Option(
@@ -155,9 +166,10 @@ def deploy(
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = read_application(choice, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
-    body = {"dry_run": dry_run, "replace": replace}
+    body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
     # These are sent only if set, because older agents reject them.
     body |= {field: True for field, is_set in (("no_way_back", no_way_back), ("take_over", take_over)) if is_set}
+    body |= {"use_data": use_data} if use_data else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     with contextlib.ExitStack() as taking_over:
         with contextlib.ExitStack() as temporary_files:

@@ -31,6 +31,7 @@ def volumes(
       kept        no container uses it now, but a deployed service still needs it
       replicated  replicated data whose service runs on this host
       copy        snapshots of replicated data
+      newest      the newest data of a removed application, with which its next deploy continues
       left        no service needs it; delete it with --remove
       damaged     a disk image of replicated data that Gary has set aside; delete it with --remove
 

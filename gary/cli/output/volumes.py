@@ -15,11 +15,15 @@ def volumes_table(answer: Answer) -> RenderableType:
     table = TextTable("VOLUME", "OF", "STATE", "SIZE", prose=("VOLUME",), spare=("SIZE",))
     for row in rows_of(answer, "volumes"):
         owner = "/".join(cell(row[key]) for key in ("deployment", "slot") if row.get(key))
-        state = "in use" if row.get("in_use") else "kept" if row.get("needed_by") else "left"
+        state = "in use" if row.get("in_use") else "kept" if row.get("needed_by") else _unused(row)
         table.add(cell(row.get("name")), owner, state, format_size(row.get("size_bytes")))
     for row in rows_of(answer, "stores"):
-        state = "left" if not row.get("is_needed") else "replicated" if row.get("has_live_data") else "copy"
+        state = _unused(row) if not row.get("is_needed") else "replicated" if row.get("has_live_data") else "copy"
         state = "damaged" if row.get("is_set_aside") else state
         size = format_size(row.get("size_bytes") or row.get("image_bytes"))
         table.add(cell(row.get("name")), f"{cell(row.get('deployment'))}/{cell(row.get('slot'))}", state, size)
     return table
+
+
+def _unused(row: Answer) -> str:
+    return "newest" if row.get("is_newest") else "left"

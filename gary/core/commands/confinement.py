@@ -58,6 +58,8 @@ def check_command(here: CommandedNode, command: Command, deployment: Deployment 
         _refuse(["it is privileged"])
     if command.has_flag("take_over"):
         _refuse(["it stops containers of Compose, and takes their data"])
+    if command.arguments.get("use_data"):
+        _refuse(["it chooses between sets of data"])
     if deployment is None and (name := deployment_name(command.arguments)):
         deployment = held(here, here.enrolment.id_of(name))
     state = State() if deployment is None else deployment.state

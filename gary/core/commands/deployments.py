@@ -43,6 +43,7 @@ from gary.core.commands.replies import status_json
 from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
+from gary.core.deployments.data.chosen_locations import record_locations, with_locations
 from gary.core.deployments.data.data_places import stored_data, with_retained
 from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
@@ -103,12 +104,20 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
         spec, seeding, take_over = await _plan_data(here, spec, granted, command)
-    if (deployment := still_to_deploy(here, spec.name, granted)) is None:
-        answer = await _create(here, id, spec := _with_carried_over(here, State(), spec), command, seeding, take_over)
-    else:
-        answer = await _write(
-            here, deployment, spec := _with_carried_over(here, deployment.state, spec), command, seeding
-        )
+
+    async def store(command: Command) -> tuple[Spec, Json]:
+        deployment = still_to_deploy(here, spec.name, granted)
+        whole = _with_carried_over(here, State() if deployment is None else deployment.state, spec)
+        if deployment is None:
+            return whole, await _create(here, id, whole, command, seeding, take_over)
+        return whole, await _write(here, deployment, whole, command, seeding)
+
+    if (seeding.exports or seeding.ends_groups) and not command.has_flag("dry_run"):
+        from gary.core.commands.data_choice.search import export_chosen
+
+        await store(replace(command, arguments={**command.arguments, "dry_run": True}))  # A refusal changes nothing.
+        await export_chosen(here, spec.name, seeding)
+    spec, answer = await store(command)
     if command.has_flag("take_over"):
         answer = {**answer, "take_over": take_over and take_over.to_json()}
     return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
@@ -121,6 +130,8 @@ async def _plan_data(
     id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
     seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
     has_new_data = services_with_new_data(state, spec) or only_read_volumes(spec) - only_read_volumes(state.spec)
+    if command["use_data"] and not has_new_data:
+        seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
     if not has_new_data and not command.has_flag("take_over"):
         return await _plan_mounts(here, spec, deployment, command, seeding, None), seeding, None
     from gary.core.commands.mounts import existing_data, project_search
@@ -135,7 +146,7 @@ async def _plan_data(
     stopping = {container.id for container in take_over.containers} if take_over else ()
     existing_data.check_no_other_instance(state, spec, search, hosts, stopping)
     if take_over is not None:
-        return await _plan_mounts(here, spec, deployment, command, seeding, None), seeding, take_over
+        return await _plan_mounts(here, spec, deployment, command, seeding, None, take_over), seeding, take_over
     existing_data.report_unasked(spec, search, hosts, seeding)
     if deployment is None and not command.is_confined:
         existing_data.report_unused_projects(spec, search, hosts, seeding)
@@ -149,12 +160,13 @@ async def _plan_mounts(
     command: Command,
     seeding: MountPlan,
     search: ProjectSearch | None,
+    take_over: TakeOverPlan | None = None,
     found: PathSearchResult | None = None,
 ) -> Spec:
     """Return the spec with its bind mounts as planned, and add to ``seeding``. ``search`` has the hosts' volumes.
 
-    ``found`` is what the hosts have at the mounted paths. If it is None and those paths matter, the hosts are
-    searched, and the plan is made again from the state after that.
+    ``found`` is what the hosts have at the mounted paths. If it is None and those paths or any new data matter, the
+    hosts are searched, and the plan is made again from the state after that.
     """
     id, spec = here.enrolment.id_of(given.name), given
     state = State() if deployment is None else deployment.state
@@ -166,20 +178,25 @@ async def _plan_mounts(
     is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= formats.NEW_DIRECTORIES
     absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
     judged = _paths_to_judge(state, spec)
-    if found is None and (mounts := [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]):
+    mounts = [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
+    chooses = search is not None or (take_over is not None and deployment is None)
+    if found is None and (mounts or chooses):
         _check_contents_included(mounts, command)
-        found = await search_paths(
-            here, id, spec, mounts, _nodes_to_search(here, state, mounts), asks_shared=bool(judged)
-        )
+        found, nodes = PathSearchResult(), _nodes_to_search(here, state, mounts)
+        if mounts:
+            found = await search_paths(here, id, spec, mounts, nodes, asks_shared=bool(judged))
+        if chooses:
+            from gary.core.commands.data_choice.search import choose_data
+
+            await choose_data(here, command, state, spec, _hosts(here, id, command), found, take_over, seeding)
         deployment = to_deploy(here, spec.name)
         if state.effective != (None if deployment is None else deployment.state.effective):
-            message = (
-                f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its bind mounts"
-            )
+            message = f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its data"
             raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
-        if command.has_flag("take_over"):  # Compose's directories have newer data than those of an earlier deploy.
+        if command.has_flag("take_over"):  # The services get Compose's directories, not those of an earlier deploy.
             found.former.clear()
-        return await _plan_mounts(here, given, deployment, command, seeding, search, found)
+        return await _plan_mounts(here, given, deployment, command, seeding, search, take_over, found)
+    state = with_locations(state, seeding.locations)
     spec, waiting, warnings = _covered(here, state, spec, found or PathSearchResult(), command)
     spec, notes = _grouped(here, state, spec, found or PathSearchResult(), waiting)
     if search is not None:
@@ -411,7 +428,7 @@ def _plan_replication(
         return
     cluster, old = here.cluster, state.spec
     deploy_replication.check_separate_homes(state, spec)
-    bound = check_data_stays_reachable(here, state, spec, planned)
+    bound = check_data_stays_reachable(here, with_locations(state, seeding.locations), spec, planned)
     deploy_replication.check_exclusions(old, spec)
     rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
     deploy_replication.check_failover_possible(old, spec, rooms)
@@ -465,6 +482,7 @@ def _first_document(
         draft.raise_format(format)
     add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
+    record_locations(draft, seeding.locations, generation.clock)
     hostnames = {**(take_over.hostnames if take_over else {}), **_hostnames(command)}
     set_hostnames(State(format=format), here.node, hostnames, draft)
     if take_over is not None:
@@ -543,10 +561,9 @@ async def _write(
     unable = deployment.unable_to_read(specs.needed_format(spec))
     if unable:
         names = sorted(map(here.cluster.display_name, unable))
-        if seeding.homes:
+        if pinned := sorted({*seeding.homes, *(each.name for each in seeding.locations)}):
             message = (
-                f"cannot pin {listed(sorted(seeding.homes))} to the hosts that have their data: Gary is too "
-                f"old on {listed(names)}"
+                f"cannot pin {listed(pinned)} to the hosts that have their data: Gary is too old on {listed(names)}"
             )
             raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
         answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
@@ -556,6 +573,7 @@ async def _write(
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command))
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
+    record_locations(draft, seeding.locations, generation.clock)
     set_hostnames(state, here.node, _hostnames(command), draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)

@@ -14,6 +14,11 @@ def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:
     return {name: source for source in sources for name in (source, f"{application}_{source}")}
 
 
+def splits_of(volume: str) -> list[tuple[str, str]]:
+    """Return each pair of an application and a key from which Compose would make the name ``volume``."""
+    return [(volume[:at], volume[at + 1 :]) for at, character in enumerate(volume) if at and character == "_"]
+
+
 def store_name(application: str, id: str) -> str:
     return f"{application}@{id[:8]}"
 

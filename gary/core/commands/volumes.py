@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.io.io_requests import RemoveVolume, VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot
-from gary.runtime.base import Volume
+from gary.runtime.base import Volume, volume_names
 from gary.shell_commands import shell_command
 
 
@@ -72,18 +72,40 @@ def _is_known(here: CommandedNode, volume: Volume) -> bool:
 
 
 def _row(here: CommandedNode, runtime: str, volume: Volume) -> Json:
-    deployment = here.deployments.get(_deployment_of(here, volume))
+    """A volume's labels name the application that has created it. Another one may use it now."""
+    own = here.deployments.get(_deployment_of(here, volume))
+    others = (each for _, each in sorted(here.deployments.items()) if _mounts(each.state, volume))
+    needs = ((each, slots_needing(each.state, here.node, volume)) for each in filter(None, (own, *others)))
+    deployment, slots = next((need for need in needs if need[1]), (own, []))
+    name = "" if deployment is None else deployment.name
     return {
         "name": volume.name,
         "runtime": runtime,
         "size_bytes": volume.size_bytes,
-        "deployment": volume.application or ("" if deployment is None else deployment.name),
-        "slot": "" if volume.labels is None else volume.labels.slot,
+        "deployment": name if slots else volume.application or name,
+        "slot": slots[0] if deployment is not own else volume.labels.slot if volume.labels else "",
         "target": volume.target,
         "anonymous": volume.is_anonymous,
         "in_use": volume.in_use,
-        "needed_by": [] if deployment is None else slots_needing(deployment.state, here.node, volume),
+        "needed_by": slots,
+        "is_newest": bool(slots) or _is_retained(here, volume),
     }
+
+
+def _mounts(state: State, volume: Volume) -> bool:
+    return any(volume.name in volume_names(state.name, service) for service in state.services.values())
+
+
+def _is_retained(here: CommandedNode, volume: Volume) -> bool:
+    """Whether a removed application would continue with this volume."""
+    own, slot = _deployment_of(here, volume), volume.labels.slot if volume.labels and volume.is_anonymous else None
+    return any(
+        volume.name in (names_of(home.sources, volume.application) if id == own else home.sources)
+        or (id == own and home.slot == slot)
+        for id in here.retained_data.deployments
+        for home in here.retained_data.of(id)
+        if not home.node
+    )
 
 
 def _deployment_of(here: CommandedNode, volume: Volume) -> DeploymentId:

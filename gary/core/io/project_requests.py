@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from gary.core.host.host_policy import Policy
 from gary.core.io.io_requests import ProjectRequest
+from gary.core.path_search import Search
 from gary.data.base import DataMount
 from gary.data.snapshots import Store
 from gary.runtime.base import VolumeLabels
@@ -47,14 +47,11 @@ class InspectedData:
 class InspectData(ProjectRequest[InspectedData]):
     """Request to find data, and to measure it for at most ``limit_s``.
 
-    ``volumes``: salted hashes of their names. ``paths``: trails, as in ``Search``.
-    ``stores``: open ones, with their paths.
+    ``volumes``: hashes of their names, with the salt of ``paths``. ``stores``: open ones, with their paths.
     """
 
-    salt: str
+    paths: Search
     volumes: frozenset[str]
-    paths: tuple[tuple[str, ...], ...]
-    policy: Policy
     stores: Mapping[Store, str]
     limit_s: float
 

@@ -83,7 +83,7 @@ class RemovedGroup:
         count = max([force_count, *(each.position.term.force + 1 for each in self._snapshots)])
         return stages.become_home(saved, force(saved.voter, count, ancestors), tuple(sorted(self.slots)))
 
-    async def export(self, owned: frozenset[str]) -> list[str]:
+    async def export(self, owned: frozenset[str], kept: frozenset[str] = frozenset()) -> list[str]:
         """Export the data if this node is the home. Then delete the live data, of which a snapshot is kept.
 
         Return the new names of the volumes and paths that had other data.
@@ -96,7 +96,7 @@ class RemovedGroup:
             if self._contents.has_live_data:  # An import that had not finished has left the ordinary data in place.
                 await self._keep_snapshot()
                 before = {each.mount: each.earlier for each in await self.exported()}
-                await tasks.io(ExportData(store, self._owner, owned))
+                await tasks.io(ExportData(store, self._owner, owned, kept))
                 replaced = (each for each in await self.exported() if each.mount in before)
                 renamed = [name for each in replaced for name in each.earlier if name not in before[each.mount]]
             await self.save(stages.note_exported(self.saved))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from gary.core.stored.stored_records import put_tombstone, read_tombstone
 from gary.identity import DeploymentId
@@ -17,6 +17,9 @@ class Tombstones:
 
     def __contains__(self, deployment: object) -> bool:
         return deployment in self._instances
+
+    def __iter__(self) -> Iterator[DeploymentId]:
+        return iter(self._instances)
 
     def instances(self, deployment: DeploymentId) -> tuple[str, ...]:
         """Return the ids of the instances of ``deployment`` that are known to be removed."""

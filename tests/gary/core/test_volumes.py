@@ -12,6 +12,7 @@ from gary.core.commands.volumes import remove, slots_needing, volumes
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Home, Move
 from gary.core.io.io_requests import ListVolumes, RemoveVolume, RequestIo, VolumesSeen
+from gary.core.retained_data import RetainedData
 from gary.core.volumes import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
 from gary.errors import ErrorCode
 from gary.runtime.base import Volume, VolumeLabels
@@ -67,7 +68,8 @@ class NodeWithData(Host):
         super().__init__()
         self.deployments: dict[str, Deployment] = {}
         self.enrolment = SimpleNamespace(id_of=lambda app: f"id of {app}")
-        self.retained_data = SimpleNamespace(of=lambda id: [HOME] if id == "id of shop" else [])
+        self.retained_data = RetainedData({})
+        self.retained_data.remember("id of shop", [replace(HOME, node="")])
 
     def volume_is_gone(self, deployment: str, application: str, name: str) -> None:
         raise AssertionError
@@ -83,7 +85,7 @@ def test_unlabelled_volumes_are_listed_or_removed_only_if_an_application_used_th
     listing = host.tasks.start(volumes(host, Command(ops.VOLUMES, {"sizes": False}, None)))
     host.count(present)
     host.questions.answered(host.asked[-1].number, ())
-    assert [row["name"] for row in listing.result()["volumes"]] == ["shop_data"]
+    assert [(row["name"], row["is_newest"]) for row in listing.result()["volumes"]] == [("shop_data", True)]
     removal = host.tasks.start(remove(host, Command(ops.REMOVE_VOLUME, {"volume": "my_backup"}, None)))
     host.count(present)
     assert removal.error.code is ErrorCode.NOT_FOUND

@@ -44,6 +44,9 @@ class TakeOverPlan:
         with_data = {slot: each.hostname for slot, each in self.replaced.items() if any(map(_is_data, each.mounts))}
         return {slot: name for slot, name in with_data.items() if HOST_NAME.fullmatch(name)}
 
+    def anonymous_volumes_of(self, slot: Slot) -> dict[str, str]:
+        return anonymous_volumes(self.replaced[slot])
+
     def to_json(self) -> Json:
         slots = {container.id: slot for slot, container in self.replaced.items()}
         containers = [

@@ -52,15 +52,19 @@ def is_plain_volume(mount: Mount) -> bool:
     return mount.type is MountType.VOLUME and bool(mount.source) and not (mount.driver or mount.options)
 
 
+def new_data(state: State, service: Service) -> list[Mount]:
+    """Return the mounts through which ``service`` writes to a volume or path that no service has written so far."""
+    before = [mount for each in state.services.values() for mount in written_data(each)]
+    known, relative = set(map(source_of, before)), {mount.beside for mount in before if mount.beside}
+    return [mount for mount in written_data(service) if source_of(mount) not in known and mount.beside not in relative]
+
+
 def services_with_new_data(state: State, spec: Spec) -> list[Service]:
     """Return the services of ``spec`` that begin to write to a volume or path with this deploy."""
-    before = [mount for service in state.services.values() for mount in written_data(service)]
-    known, relative = set(map(source_of, before)), {mount.beside for mount in before if mount.beside}
     return [
         service
         for service in spec.services
-        if any(source_of(mount) not in known and mount.beside not in relative for mount in written_data(service))
-        or (service.name not in state.services and any(map(is_anonymous, service.mounts)))
+        if new_data(state, service) or (service.name not in state.services and any(map(is_anonymous, service.mounts)))
     ]
 
 

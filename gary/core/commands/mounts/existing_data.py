@@ -37,7 +37,7 @@ def check_no_other_instance(
                 continue
             shared = container.shared_with(spec.name, written_data(service))
             # On another host, the same name or path is other data.
-            if _can_run((service,), node, hosts) or any(map(is_network_volume, shared)):
+            if can_run((service,), node, hosts) or any(map(is_network_volume, shared)):
                 raise _instance_error(spec.name, container, hosts.name(node), shared[0])
 
 
@@ -61,6 +61,8 @@ def _instance_error(application: str, container: OtherContainer, host: str, moun
 
 def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
     """Add to ``plan`` the hosts that have the data of new volumes. Raises ``CommandError`` if that is ambiguous."""
+    if hosts.have_homes:
+        return  # ``data_choice`` has compared these volumes with the data of the earlier deploy.
     coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())
     known = {name for service in state.services.values() for name in _volumes(spec.name, service)}
     having: dict[str, list[NodeId]] = {}
@@ -68,19 +70,21 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
         if not volume.is_empty and volume.name not in known and not state.locations.claims_to((volume.name,), "1"):
             having.setdefault(volume.name, []).append(node)
     for name in sorted((only_read_volumes(spec) - only_read_volumes(state.spec)) & having.keys()):
-        if len(having[name]) == 1 and not hosts.have_homes:  # Otherwise each host may have its own on purpose.
+        if len(having[name]) == 1:  # Otherwise each host may have its own on purpose.
             plan.read_volumes[name] = having[name][0]
             plan.notes.append(f"the volume {name} exists only on {hosts.named(having[name])}, so its readers run there")
-    for groups in _replicas_by_services(coming):
+    for groups in replicas_by_services(coming):
         services = [coming.services[service_of(slot)] for slot in groups[0]]
         names = sorted({name for service in services for name in _volumes(spec.name, service)} & having.keys())
         if not names:
             continue
         nodes = sorted({node for name in names for node in having[name]})
-        free = [group for group in groups if not hosts.have_homes and not _is_placed(coming, group)]
-        eligible = [node for node in nodes if free and _can_run(services, node, hosts)]
+        free = [group for group in groups if not _is_placed(coming, group)]
+        eligible = [node for node in nodes if free and can_run(services, node, hosts)]
         if len(eligible) > len(free):
-            raise _ambiguity_error(spec.name, services[0], names, having, hosts)
+            raise _ambiguity_error(
+                spec.name, services[0], {name: having[name] for name in names}, eligible, hosts, plan
+            )
         for group, node in zip(free, eligible, strict=False):
             plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
         for name in names:
@@ -93,14 +97,14 @@ def place_at_existing_directories(
     """Do the same for new absolute paths. Several hosts may have the same files there, so that is only a warning."""
     coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())
     known = {mount.source for service in state.services.values() for mount in service.mounts} | found.used
-    for groups in _replicas_by_services(coming):
+    for groups in replicas_by_services(coming):
         services = [coming.services[service_of(slot)] for slot in groups[0]]
         absolute = (m for each in services for m in written_data(each) if m.type is MountType.BIND and not m.beside)
         having = {
             path: [node for node, imprint in found.imprints.get(path, {}).items() if imprint != EMPTY]
             for path in sorted({mount.source for mount in absolute} - known)
         }
-        nodes = sorted({node for nodes in having.values() for node in nodes if _can_run(services, node, hosts)})
+        nodes = sorted({node for nodes in having.values() for node in nodes if can_run(services, node, hosts)})
         free = [group for group in groups if plan.homes.keys().isdisjoint(group) and not _is_placed(coming, group)]
         if hosts.have_homes or not free:
             continue
@@ -123,7 +127,7 @@ def _volumes(application: str, service: Service) -> set[str]:
     return {volume_name(application, mount) for mount in written_data(service) if is_plain_volume(mount)}
 
 
-def _replicas_by_services(state: State) -> Iterable[list[tuple[Slot, ...]]]:
+def replicas_by_services(state: State) -> Iterable[list[tuple[Slot, ...]]]:
     """Return, for each set of stateful services that run together, the groups of slots that share a host."""
     found: dict[frozenset[str], list[tuple[Slot, ...]]] = {}
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
@@ -143,17 +147,25 @@ def _is_placed(state: State, group: Sequence[Slot]) -> bool:
     )
 
 
-def _can_run(services: Iterable[Service], node: NodeId, hosts: Hosts) -> bool:
+def can_run(services: Iterable[Service], node: NodeId, hosts: Hosts) -> bool:
     room = hosts.rooms.get(node)
     return room is None or all(is_suitable(service, room, is_running_there=True) for service in services)
 
 
 def _ambiguity_error(
-    application: str, service: Service, names: Sequence[str], having: Mapping[str, Sequence[NodeId]], hosts: Hosts
+    application: str,
+    service: Service,
+    having: Mapping[str, Sequence[NodeId]],
+    eligible: Sequence[NodeId],
+    hosts: Hosts,
+    plan: MountPlan,
 ) -> CommandError:
-    places = "; ".join(f"{name} on {hosts.named(having[name])}" for name in names)
-    message = f"cannot deploy {application}: several hosts have data of {service.name} ({places})"
-    hint = f"{_how_to_choose(service)}; after that deploy you can remove the constraint"
+    copies = sorted((hosts.name(node), name, node) for name, nodes in having.items() for node in nodes)
+    places = "; ".join(f"{name} on {host}{plan.details.get((name, node), '')}" for host, name, node in copies)
+    message = f"cannot deploy {application}: several hosts have data of {service.name}: {places}"
+    hint = f"{_how_to_choose(service)}, which you can remove after that deploy"
+    if all(plan.details.get((name, node)) for _, name, node in copies if node in eligible):
+        hint += ", or with --use-data HOST; the other data is kept"
     return CommandError(ErrorCode.CONFLICT, message, hint)
 
 
@@ -163,17 +175,11 @@ def _report_volume(
     if chosen := [node for node in having if node in used]:
         plan.notes.append(f"the volume {name} already exists on {hosts.named(chosen)} and will be used as is")
     if unused := [node for node in having if node not in used]:
-        found, fix = f"the volume {name} has data on {hosts.named(unused)}", "'gary release SLOT --to HOST'"
-        if hosts.have_homes:  # The hosts report the earlier deploy's data only after this one is stored.
-            plan.warnings.append(
-                f"{found}, and {service.name} returns to the data of an earlier deploy, which may be that volume; if "
-                f"'gary status' shows another host and you want this data instead, run {fix}"
-            )
-        else:
-            plan.warnings.append(
-                f"{found}, which {service.name} may not use: its other data or its constraints keep it on another "
-                f"host; to use that data, allow that host and run {fix}"
-            )
+        plan.warnings.append(
+            f"the volume {name} has data on {hosts.named(unused)}, which {service.name} may not use: its other data or "
+            "its constraints keep it on another host; to use that data, allow that host and run "
+            "'gary release SLOT --to HOST'"
+        )
 
 
 def report_unused_projects(spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
@@ -225,7 +231,7 @@ def _targets_left_behind(application: str, container: OtherContainer, service: S
 def report_unasked(spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
     by_reason: dict[str, list[NodeId]] = {}
     for node, reason in search.unasked.items():
-        if any(_can_run((service,), node, hosts) for service in spec.services):
+        if any(can_run((service,), node, hosts) for service in spec.services):
             by_reason.setdefault(reason, []).append(node)
     plan.warnings += [
         f"cannot check for existing volumes and containers of {spec.name} on {hosts.named(nodes)} ({reason})"

@@ -18,6 +18,7 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_mounts import is_replicated_path
 from gary.core.deployments.data.data_places import all_copies, assigned_node, stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, slots_on_same_host
+from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
 from gary.core.host.resources import AvailableResources
@@ -58,6 +59,16 @@ class Hosts:
 
 
 @dataclass(slots=True)
+class StoreExport:
+    """A removed application's group. ``kept``: see ``ExportData``. ``is_passed_over``: some of its data is not used."""
+
+    application: str
+    is_needed: bool = False
+    is_passed_over: bool = False
+    kept: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
 class MountPlan:
     """The plan for the bind mounts of a deploy, with notes and warnings for the user.
 
@@ -67,6 +78,10 @@ class MountPlan:
     - ``needless``: the writable mounts that the client can skip uploading.
     - ``waiting``: the services that cannot fail over as their file asks.
     - ``read_volumes``: the only host that has each of these volumes, which the services only read.
+    - ``locations``: the data that was chosen over the records of earlier deploys.
+    - ``exports``: the replicated groups that may have to be exported first, by ID.
+    - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
+    - ``details``: the size and age of each volume or path on each node, for messages.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -77,6 +92,10 @@ class MountPlan:
     needless: list[str] = field(default_factory=list)
     waiting: set[str] = field(default_factory=set)
     read_volumes: dict[str, NodeId] = field(default_factory=dict)
+    locations: list[Location] = field(default_factory=list)
+    exports: dict[str, StoreExport] = field(default_factory=dict)
+    ends_groups: bool = False
+    details: dict[tuple[str, NodeId], str] = field(default_factory=dict)
 
 
 def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
@@ -302,6 +321,8 @@ def _capacity_after(services: Sequence[Service], room: AvailableResources) -> Av
 def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
     path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
     own = [node for node, imprint in imprints.items() if _has_other_data(mount, imprint)]
+    if any(each.name == mount.source for each in plan.locations):
+        return  # The choice has its own note.
     if mount.beside in found.former:
         plan.notes.append(f"{path} reuses the data that an earlier deployment with this name left at {mount.source}")
         if mount.imprint.startswith(FILE) and own:
@@ -367,5 +388,10 @@ def _services_at_risk(
 
 
 def _size(mount: Mount) -> str:
-    size_bytes = 0 if mount.payload is None else mount.payload.size_bytes
+    return shown_size(0 if mount.payload is None else mount.payload.size_bytes)
+
+
+def shown_size(size_bytes: int) -> str:
+    if size_bytes >= 1024**3:
+        return f"{size_bytes / 1024**3:.1f} GiB"
     return f"{size_bytes / 1024**2:.1f} MiB" if size_bytes >= 1024**2 else f"{-(-size_bytes // 1024)} KiB"

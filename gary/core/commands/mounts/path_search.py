@@ -162,7 +162,7 @@ class Searches:
         # An exact limit would let the node measure the size of a file.
         sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
         homes = _homes_of_removed(here, id)
-        remembered = _index_by_suffix(homes, salt)
+        remembered = index_by_suffix(homes, salt)
         with_data = {
             step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
         }
@@ -226,7 +226,7 @@ def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
     return () if is_deployed else here.retained_data.of(id)
 
 
-def _index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
+def index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
     """Index the host paths of ``homes`` by the salted hash of the service name plus each suffix of the path.
 
     If two paths have the same suffix, the shorter path wins.

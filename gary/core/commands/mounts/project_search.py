@@ -22,7 +22,7 @@ from gary.runtime.base import volume_name
 from gary.runtime.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume
 from gary.spec import MountType, Spec, SpecError, limits
 from gary.spec.host_data import host_path_of
-from gary.spec.readers import Read, Record, flag, instance_of, integer, list_of, map_of, text
+from gary.spec.readers import Read, Record, flag, instance_of, integer, list_of, map_of, number, text
 from gary.transfer.image_identity import source_of
 
 ANSWER_WAIT_S: Final = 5.0
@@ -134,16 +134,21 @@ def _as_told(container: OtherContainer, is_known: Callable[[str], bool]) -> Othe
     )
 
 
-def _reader(kind: Any, **lists: Read) -> Read:
+def reader_of(kind: Any, **others: Read) -> Read:
     """Return a reader for the dataclass ``kind``. It ignores the fields that a later version may add."""
-    by_type: dict[str, Read] = {"str": text(limits.WORD_MAX), "bool": flag, "int": integer(0, limits.COUNT_MAX)}
-    keys = {
-        each.name: list_of(lists[each.name]) if each.name in lists else by_type[str(each.type)] for each in fields(kind)
+    by_type: dict[str, Read] = {
+        "str": text(limits.WORD_MAX),
+        "bool": flag,
+        "int": integer(0, limits.BYTES_MAX),
+        "float": number(limits.UNIX_TIME_MAX_S),
     }
+    keys = {each.name: others.get(each.name) or by_type[str(each.type)] for each in fields(kind)}
     read = instance_of(kind, Record(keys, required=tuple(keys)))
     return lambda value, path: read({key: entry for key, entry in map_of(value, path).items() if key in keys}, path)
 
 
-_SURVEY: Final = _reader(
-    EngineSurvey, containers=_reader(OtherContainer, mounts=_reader(OtherMount)), volumes=_reader(OtherVolume)
+_SURVEY: Final = reader_of(
+    EngineSurvey,
+    containers=list_of(reader_of(OtherContainer, mounts=list_of(reader_of(OtherMount)))),
+    volumes=list_of(reader_of(OtherVolume)),
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gary import operations as ops
@@ -10,8 +10,9 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, may_be_held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
-from gary.core.commands.peers import older_version
+from gary.core.commands.peers import ask_each, older_version
 from gary.core.commands.replication.export_plan import Export, LeftCopy, Undecided, decode_copy, plan_export
+from gary.core.failover.records import encode_record
 from gary.core.messaging.rpc import WINDOW
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, index_of
@@ -43,7 +44,11 @@ class _Survey:
 async def export_data(here: CommandedNode, command: Command) -> Json:
     name = command["application"]
     id = here.enrolment.id_of(name)
-    survey = await _survey(here, command, id)
+
+    def tell(message: str) -> None:
+        command.responder.item({"message": message})
+
+    survey = await _survey(here, name, tell)
     names = {node: here.cluster.display_name(node) for node in survey.answered | survey.silent.keys()}
     chosen = [find_node(each, names) for each in command["from"] or ()]
     exports = {}
@@ -59,7 +64,7 @@ async def export_data(here: CommandedNode, command: Command) -> Json:
         groups = {group: export.force_count for group, export in exports.items() if export.node == node}
         return {"application": name, "groups": groups, "claim": [survey.since, survey.turn + 1]}
 
-    replies = {node: await _export_on(here, command, node, ask(node)) for node in sorted(nodes)}
+    replies = {node: await _export_on(here, node, ask(node), tell) for node in sorted(nodes)}
     data = _newest(here, replies)
     unasked = {node: why for node, why in survey.silent.items() if node in {*survey.owners, *here.cluster.owners(id)}}
     if not data and unasked:
@@ -73,9 +78,38 @@ async def export_data(here: CommandedNode, command: Command) -> Json:
     return {"application": name, "hosts": sorted({row["host"] for row in data}), "data": data, "warnings": warnings}
 
 
-async def _survey(here: CommandedNode, command: Command, id: DeploymentId) -> _Survey:
+async def export_group(here: CommandedNode, name: str, group: str, kept: Iterable[str]) -> list[str]:
+    """Export one group for a deploy, and return notes. ``kept``: see ``ExportData``. Raises ``CommandError``."""
+    survey = await _survey(here, name, _ignore)
+    copies = survey.groups.get(group, {})
+    plan = plan_export(copies, survey.silent, ()) if copies else None
+    if not isinstance(plan, Export):
+        raise _undecided(here, name, survey, copies, plan or Undecided(tuple(survey.silent), ()))
+    arguments = {"application": name, "groups": {group: plan.force_count}, "claim": [survey.since, survey.turn + 1]}
+    reply = await _export_on(here, plan.node, {**arguments, "kept": sorted(kept)}, _ignore)
+    return [f"{here.cluster.display_name(plan.node)} keeps unused data as {each}" for each in _items(reply, "renamed")]
+
+
+async def announce_ends(here: CommandedNode, name: str) -> None:
+    """Tell the holders of exported groups, which would otherwise begin again from their copies."""
+    for group, copies in sorted((await _survey(here, name, _ignore)).groups.items()):
+        record = max((copy.record for copy in copies.values()), key=lambda each: each.rank)
+        arguments = {"id": here.enrolment.id_of(name), "records": {group: encode_record(record)}}
+        behind = [node for node, copy in copies.items() if record.is_ended and not copy.record.is_ended]
+        for node, reply in (await ask_each(here, behind, ops.END_LEFT_GROUPS, arguments, ANSWER_WAIT_S)).items():
+            # A deploy never chooses the data of an older node.
+            if isinstance(reply, CommandError) and not older_version(here, node, reply, (0, 17)):
+                message = f"cannot tell {here.cluster.display_name(node)} that its copy is outdated: {reply.message}"
+                raise CommandError(ErrorCode.UNAVAILABLE, message, "run the command again")
+
+
+def _ignore(progress: str) -> None:
+    """The response to a deploy is not streamed."""
+
+
+async def _survey(here: CommandedNode, name: str, tell: Callable[[str], None]) -> _Survey:
     """Ask all hosts, until none of them is still stopping the application or exporting its data."""
-    name, began_at, told = command["application"], here.clock.now, ""
+    id, began_at, told = here.enrolment.id_of(name), here.clock.now, ""
 
     async def ask(node: NodeId) -> Json | CommandError:
         try:
@@ -100,7 +134,7 @@ async def _survey(here: CommandedNode, command: Command, id: DeploymentId) -> _S
             raise CommandError(ErrorCode.TIMEOUT, message, "run 'gary doctor' there")
         waiting = f"waiting for {'the containers to stop' if is_removing else 'an export that is running'} on {hosts}"
         if waiting != told:
-            command.responder.item({"message": (told := waiting)})
+            tell(told := waiting)
         await here.tasks.sleep(POLL_S)
 
 
@@ -139,13 +173,13 @@ def _collect(here: CommandedNode, replies: Mapping[NodeId, Json | CommandError])
     return survey
 
 
-async def _export_on(here: CommandedNode, command: Command, node: NodeId, arguments: Json) -> Json:
+async def _export_on(here: CommandedNode, node: NodeId, arguments: Json, tell: Callable[[str], None]) -> Json:
     tasks, host, began_at = here.tasks, here.cluster.display_name(node), here.clock.now
 
     async def show_progress() -> None:
         await tasks.sleep(1.0)
         while True:
-            command.responder.item({"message": f"copying the data on {host} ({here.clock.now - began_at:.0f} s)"})
+            tell(f"copying the data on {host} ({here.clock.now - began_at:.0f} s)")
             await tasks.sleep(PROGRESS_S)
 
     progress, operation = tasks.start(show_progress()), ops.EXPORT_LEFT_DATA
@@ -156,7 +190,7 @@ async def _export_on(here: CommandedNode, command: Command, node: NodeId, argume
     except CommandError as error:
         if error.code is ErrorCode.CONFLICT:
             raise
-        message = f"cannot export the data of {command['application']} on {host}: {error.message}"
+        message = f"cannot export the data of {arguments['application']} on {host}: {error.message}"
         raise CommandError(error.code, message, "run the command again, which continues the export") from error
     finally:
         progress.cancel()

@@ -17,15 +17,16 @@ from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
 from gary.core.commands.volume_names import names_of
 from gary.core.deployments.data.retained_records import hostname_in
 from gary.core.deployments.documents.state import Home
+from gary.core.failover import stages
 from gary.core.failover.protocol import Voter
-from gary.core.failover.records import SavedGroup, Stage
+from gary.core.failover.records import SavedGroup, Stage, decode_record
 from gary.core.io.snapshot_requests import ListStores
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
-from gary.core.tasks import TaskFailed
+from gary.core.tasks import TaskFailed, wait_for
 from gary.data.base import DataKind
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, service_of, slot_order
+from gary.identity import DeploymentId, Slot, service_of, slot_order
 from gary.runtime.base import Volume
 
 POLL_S = 0.2
@@ -56,9 +57,12 @@ async def report(here: ExportingNode, command: Command) -> Json:
                     copy = replace(copy, newest=newest.position, taken_s=newest.taken_s)
             copies[group.saved.store.group] = encode_copy(copy)
     homes = here.retained_data.of(id)
+    owners = {home.node or here.node: home.host for home in homes}
+    if _anonymous(id, await _volumes(here)):  # Most slots with only anonymous volumes have no home record.
+        owners[here.node] = here.settings.name
     return {
         "groups": copies,
-        "owners": {home.node or here.node: home.host for home in homes},
+        "owners": owners,
         "since": max((home.since for home in homes), default=0),
         "turn": max((home.turn for home in homes), default=0),
     }
@@ -70,7 +74,7 @@ async def export(here: ExportingNode, command: Command) -> Json:
     ``claim``: a ``since`` and a ``turn`` that outrank those of all hosts, for the groups that this one takes over.
     """
     name, wanted, claim = command["application"], command["groups"], command["claim"]
-    id = here.enrolment.id_of(name)
+    id, kept = here.enrolment.id_of(name), frozenset(command["kept"] or ())
     if len(claim) != 2 or not all(type(each) is int and 0 <= each < 2**62 for each in (*claim, *wanted.values())):
         raise CommandError(ErrorCode.BAD_REQUEST, "invalid export: expected a number for each group, and two for claim")
     command.responder.item({})
@@ -95,11 +99,25 @@ async def export(here: ExportingNode, command: Command) -> Json:
                 taken = group.taken_over(force_count)
                 _claim(here, taken, *claim)
                 await group.save(taken)
-            if group.saved.voter.is_home:
+            if is_home := group.saved.voter.is_home:
                 here.events.tell("replication", "exporting the data", deployment=name, slot=group.saved.store.name)
-            renamed += await group.export(group.owned(homes))
+            renamed += await group.export(group.owned(homes), kept)
+            if is_home and (writes := here.data_uses.note(id, group.owned(homes) - kept, here.clock.wall_s())):
+                here.persist(writes)
             done.append(group)
         return {"data": await _data(here, id, name, done), "skipped": skipped, "renamed": renamed}
+
+
+async def learn_ends(here: ExportingNode, command: Command) -> Json:
+    """Store the ``records`` with which other hosts have ended groups of a removed application."""
+    for group, fields in command["records"].items():
+        try:
+            record = decode_record(fields)
+        except ValueError as error:
+            raise CommandError(ErrorCode.BAD_REQUEST, str(error)) from error
+        if record.is_ended and (saved := here.replicator.removed_groups(command["id"]).get(group)):
+            await wait_for(here.replicator.save_removed, stages.learn_end(saved, record))
+    return {}
 
 
 @contextmanager
@@ -158,16 +176,24 @@ async def _data(here: ExportingNode, id: DeploymentId, application: str, groups:
             row = _row(mount.kind, name, mount.slot, target, ranks.get(group.saved.store.name, [0, 0]))
             rows[name] = {**row, "was_replicated": True, "relative_path": each.beside, "earlier": list(each.earlier)}
     stored = {source for group in groups if group.newest for source in group.newest.sources or ()} if rows else set()
-    volumes = [volume for some in (await here.volumes.look()).found.values() for volume in some]
+    volumes = await _volumes(here)
     for home in homes:
         for row in _ordinary(replace(home, sources=tuple(set(home.sources) - stored)), application, volumes):
             rows.setdefault(row["name"], row)
-    for volume in volumes:
-        if volume.is_anonymous and volume.labels and volume.labels.deployment == id and volume.labels.slot in ranks:
-            slot = volume.labels.slot
-            rows.setdefault(volume.name, _row(DataKind.ANONYMOUS, volume.name, slot, volume.target, ranks[slot]))
+    for slot, volume in _anonymous(id, volumes):
+        rows.setdefault(
+            volume.name, _row(DataKind.ANONYMOUS, volume.name, slot, volume.target, ranks.get(slot, [0, 0]))
+        )
     hostnames = {home.slot: hostname_in(home, application) for home in homes}
     return [{**row, "hostname": hostnames.get(row["slot"], "")} for row in rows.values()]
+
+
+async def _volumes(here: ExportingNode) -> list[Volume]:
+    return [volume for some in (await here.volumes.look()).found.values() for volume in some]
+
+
+def _anonymous(id: DeploymentId, volumes: Sequence[Volume]) -> list[tuple[Slot, Volume]]:
+    return [(v.labels.slot, v) for v in volumes if v.is_anonymous and v.labels and v.labels.deployment == id]
 
 
 def _ordinary(home: Home, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:

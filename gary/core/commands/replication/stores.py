@@ -75,6 +75,13 @@ def _is_needed(here: CommandedNode, store: Store) -> bool:
     return store.deployment in here.deployments or bool(here.engines.containers(store.deployment))
 
 
+def _is_newest(here: CommandedNode, listed: ListedStore) -> bool:
+    """Whether the store may have writes that no other host has, even while it is not mounted."""
+    saved = here.replicator.removed_groups(listed.store.deployment).get(listed.store.group)
+    is_last_home = saved is not None and saved.voter.record.home == here.node and not saved.voter.record.is_ended
+    return listed.has_live_data or is_last_home
+
+
 def _name(store: Store) -> str:
     return store_name(store.application, store.group)
 
@@ -88,6 +95,7 @@ def _row(here: CommandedNode, listed: ListedStore) -> Json:
         "slot": store.name,
         "path": listed.path,
         "is_needed": _is_needed(here, store) and not listed.is_set_aside,
+        "is_newest": _is_newest(here, listed),
         "is_set_aside": listed.is_set_aside,
         "has_live_data": listed.has_live_data if listed.is_mounted else None,
         "snapshots": len(listed.snapshots) if listed.is_mounted else None,

@@ -1,0 +1,122 @@
+"""Tests the choice between a removed application's data and Compose's, and renaming, with real volumes and stores."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.engines.engines import IMAGE
+from tests.engines.hosts import Cluster, Host
+from tests.engines.requirement import docker_compose, require_btrfs
+
+pytestmark = pytest.mark.engine
+
+VOLUMES = ("data:/named", "./files:/relative", "/bare")
+
+
+class Shop:
+    def __init__(self, host: Host, directory: Path, volumes: tuple[str, ...] = VOLUMES) -> None:
+        self.host, self.file, self.volumes = host, directory / "compose.json", volumes
+        self.each = f"for each in {' '.join(volume.rpartition(':')[2] for volume in volumes)}; do"
+        host.machine.outside(directory).mkdir()
+        self.write(replicate=True)
+
+    def write(self, *, replicate: bool, **data: str) -> None:
+        db = {"image": IMAGE, "command": ["sleep", "1000"], "stop_signal": "SIGKILL", "volumes": self.volumes}
+        file = {"name": "shop", "x-gary": {"replicate": replicate}, "services": {"db": db}, "volumes": {"data": data}}
+        self.host.machine.outside(self.file).write_text(json.dumps(file))
+
+    def compose(self, *arguments: str) -> None:
+        environment = [f"{name}={value}" for name, value in self.host.agent.docker_environment.items()]
+        self.host.machine.run(["env", *environment, docker_compose(), f"--file={self.file}", *arguments])
+
+    def deploy(self, *arguments: str, exit_code: int = 0) -> str:
+        ended = self.host.agent.run("deploy", str(self.file), *arguments)
+        assert ended.exit_code == exit_code, ended.talk
+        return ended.talk
+
+    def mark(self, word: str) -> list[str]:
+        """Add a mark to each mount, and return all marks of each."""
+        (container,) = (each for each in self.host.engine.containers() if "gary.hold" not in each.labels)
+        script = f"{self.each} echo {word} >> $each/marks; echo $(cat $each/marks); done"
+        return self.host.docker("exec", container.id, "sh", "-c", script).splitlines()
+
+    def try_gary_and_then_compose(self) -> None:
+        self.deploy()
+        self.mark("trial")
+        self.host.agent.gary("remove", "shop")
+        assert re.search(r"shop@\w+ +shop/db/1 +newest", self.host.agent.run("volumes").output)
+        self.host.docker("volume", "rm", "--force", "shop_data")
+        self.compose("up", "--detach")
+        self.mark("compose")
+
+    def kept(self, said: str) -> list[str]:
+        """Return the marks in the data that a deploy has set aside."""
+        names = re.findall(r"keeps unused data as (\S+)", said)
+        mounts = [f"-v{name}:/kept/{index}" for index, name in enumerate(names)]
+        return self.host.docker("run", "--rm", "--network=none", *mounts, IMAGE, "sh", "-c", "cat /kept/*/*").split()
+
+
+def test_a_take_over_after_a_trial_needs_a_choice_and_keeps_both(hosts: Cluster) -> None:
+    require_btrfs()
+    (host,) = hosts.start_agents(1)
+    with hosts.own_directories() as parent:
+        shop = Shop(host, parent / "shop")
+        shop.try_gary_and_then_compose()
+        said = shop.deploy("--take-over", exit_code=5)
+        assert len(re.findall(r"\(\d+ KiB, last written \d+ s ago\)", said)) == 6
+        said = shop.deploy("--take-over", "--use-data", host.name)
+        assert shop.mark("gary") == ["compose gary"] * 3
+        assert shop.kept(said) == ["trial"] * 2
+
+
+@pytest.mark.soak
+def test_the_chosen_trial_follows_its_application_to_another_name_and_back(hosts: Cluster) -> None:
+    require_btrfs()
+    (host,) = hosts.start_agents(1)
+    with hosts.own_directories() as parent:
+        shop = Shop(host, parent / "shop", VOLUMES[:2])
+        shop.try_gary_and_then_compose()
+        shop.compose("down")
+        shop.deploy(exit_code=5)
+        assert shop.kept(shop.deploy("--use-data", f"{host.name}:shop")) == ["compose"] * 2
+        assert "another application still runs" in shop.deploy("--name=new", exit_code=5)
+        host.agent.gary("remove", "shop")
+        assert "set 'name: shop_data'" in shop.deploy("--name=new", "--dry-run")
+
+        shop.write(replicate=True, name="shop_data")
+        shop.deploy("--name=new")
+        assert shop.mark("new") == ["trial new"] * 2
+        host.agent.gary("remove", "new")
+        shop.write(replicate=False)
+        shop.deploy()
+        assert shop.mark("back") == ["trial new back"] * 2
+        host.agent.gary("stop", "shop")
+        assert "the data of replica shop/db/1" in host.agent.run("volumes", "--remove", "shop_data").talk
+        host.agent.gary("remove", "shop")
+        assert re.search(r"shop_data +\S+ +newest", host.agent.run("volumes").output)
+
+
+@pytest.mark.soak
+def test_the_anonymous_volume_of_a_removed_application_is_found_for_compose(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    with hosts.own_directories() as parent:
+        shop = Shop(host, parent / "shop", VOLUMES[2:])
+        shop.write(replicate=False)
+        shop.compose("up", "--detach")
+        shop.mark("compose")
+        (volume,) = re.findall(r"/bare stays on (\w+)", shop.deploy("--take-over"))
+        host.agent.gary("remove", "shop")
+        assert f'name: "{volume}"' in host.agent.run("export-data", "shop").output
+        shop.deploy("--take-over")
+        assert shop.mark("again") == ["compose again"]
+
+        host.agent.gary("remove", "shop")
+        shop.compose("up", "--detach", "--renew-anon-volumes")
+        shop.mark("renewed")
+        assert "from an earlier deploy" in shop.deploy("--take-over", exit_code=5)
+        shop.deploy("--take-over", "--use-data", host.name)
+        assert shop.mark("gary") == ["renewed gary"]
