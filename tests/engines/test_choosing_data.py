@@ -49,7 +49,9 @@ class Shop:
         self.mark("trial")
         self.host.agent.gary("remove", "shop")
         assert re.search(r"shop@\w+ +shop/db/1 +newest", self.host.agent.run("volumes").output)
-        self.host.docker("volume", "rm", "--force", "shop_data")
+        link = self.host.docker("volume", "inspect", "--format={{.Mountpoint}}", "shop_data").strip()
+        self.host.machine.run(["rm", link])
+        self.host.docker("volume", "rm", "shop_data")
         self.compose("up", "--detach")
         self.mark("compose")
 
@@ -120,3 +122,25 @@ def test_the_anonymous_volume_of_a_removed_application_is_found_for_compose(host
         assert "from an earlier deploy" in shop.deploy("--take-over", exit_code=5)
         shop.deploy("--take-over", "--use-data", host.name)
         assert shop.mark("gary") == ["renewed gary"]
+
+
+@pytest.mark.soak
+def test_what_a_move_has_left_needs_a_choice_only_after_compose_has_written_to_it(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    with hosts.own_directories() as parent:
+        shop = Shop(first, parent / "shop", VOLUMES[:2])
+        shop.write(replicate=False)
+        shop.compose("up", "--detach")
+        shop.deploy("--take-over")
+        shop.mark("gary")
+        first.agent.gary("move", "shop/db", "--to", second.name)
+        second.docker("run", "--rm", "--network=none", "-vshop_data:/named", IMAGE, "touch", "/named/later")
+        first.agent.gary("remove", "shop")
+        assert "--use-data" not in shop.deploy("--dry-run")
+
+        shop.compose("up", "--detach")
+        shop.mark("compose")
+        shop.compose("down")
+        assert f"[{second.name}] from an earlier deploy" in shop.deploy(exit_code=5)
+        shop.deploy("--use-data", first.name)
+        assert shop.mark("chosen") == ["gary compose chosen"] * 2
