@@ -148,12 +148,12 @@ soak-seeds: ## Random faults with fixed and new seeds, also with replication and
 	@$(MAKE) seeds
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(BROKEN_HOSTS_FOR) --broken-hosts
 
-soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of file edits and host losses, in the parts soak-edits-1 to -4
+soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of edits, host losses and changes outside Gary, in the parts soak-edits-1 to -4
 
 $(SOAK_EDIT_PARTS): soak-edits-%:
 	$(SOAK_PYTEST) -m soak $(SOAK_EDITS) -k part$*
 
-soak-real-edits: ## 20 such sequences on real engines
+soak-real-edits: ## 30 such sequences on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_REAL_EDITS)
 
 soak-data: ## Replication and backups on real engines

@@ -13,6 +13,8 @@ SERVICES = ("web", "db", "media", "api")
 PATH = "path"
 VOLUMES = ("state", "uploads", PATH)
 """Two named volumes and a host directory. Containers mount each at ``/mnt/NAME``."""
+ANONYMOUS, QUEUE = "anonymous", "queue"
+"""An anonymous volume, and the only service that may have it. No edit changes that service."""
 MODES = ("failover", "off", "hold", "heal")
 """``off`` means no replication. The others are values of ``partition``, with replication."""
 EVERY_S = 5
@@ -22,16 +24,18 @@ EVERY_S = 5
 class File:
     """``services`` has each service's mounts, such as ``"state uploads:ro"``. ``exempt`` ones are not replicated.
 
-    ``groups`` has the ``x-gary.group`` of the services that set it.
+    ``groups`` has the ``x-gary.group`` of the services that set it. ``renamed``: another name than ``APP``. The volumes
+    then keep their names.
     """
 
     mode: str
     services: Mapping[str, str]
     exempt: tuple[str, ...] = ()
     groups: Mapping[str, str] = field(default_factory=dict)
+    renamed: str = ""
 
     def __repr__(self) -> str:
-        options = (f", {key}={value}" for key, value in (("exempt", self.exempt), ("groups", self.groups)) if value)
+        options = (f", {key}={value!r}" for key in ("exempt", "groups", "renamed") if (value := getattr(self, key)))
         return f"File({self.mode!r}, {self.services}{''.join(options)})"
 
     def mounts(self) -> list[tuple[str, str]]:
@@ -56,18 +60,25 @@ class File:
         idle = {"image": image, "command": "sleep 100000", "stop_signal": "SIGKILL", "restart": "always"}
         services: dict[str, Any] = {name: {**idle, "volumes": []} for name in self.services}
         for name, mount in self.mounts():
-            services[name]["volumes"].append(f"{path if volume_of(mount) == PATH else volume_of(mount)}:/mnt/{mount}")
+            source = {PATH: f"{path}:", ANONYMOUS: ""}.get(volume_of(mount), f"{volume_of(mount)}:")
+            services[name]["volumes"].append(f"{source}/mnt/{mount}")
             if name in self.exempt and mount in VOLUMES:
                 services[name]["x-gary"] = {"replicate": False, "partition": "hold"}
         for name in self.groups.keys() & services.keys():
             services[name].setdefault("x-gary", {})["group"] = self.groups[name]
-        named = sorted({volume_of(mount) for _, mount in self.mounts()} - {PATH})
+        named = sorted({volume_of(mount) for _, mount in self.mounts()} - {PATH, ANONYMOUS})
         settings = {} if self.mode == "off" else {"replicate": {"every": f"{EVERY_S}s"}, "partition": self.mode}
-        return {"name": APP, "x-gary": settings, "services": services, "volumes": {name: {} for name in named}}
+        volumes = {name: {"name": f"{APP}_{name}"} if self.renamed else {} for name in named}
+        return {"name": self.renamed or APP, "x-gary": settings, "services": services, "volumes": volumes}
 
 
 def volume_of(mount: str) -> str:
     return mount.removesuffix(":ro")
+
+
+def volume_named(text: str) -> str:
+    """Return the volume that a message of Gary is about."""
+    return next((each for each in (ANONYMOUS, *VOLUMES[:-1]) if each in text), PATH)
 
 
 def _move_mount(file: File) -> Iterator[File]:
@@ -123,19 +134,23 @@ _EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
 )
 
 
+def _is_allowed(old: File, new: File) -> bool:
+    return bool(new.services.keys() - {QUEUE}) and new.services.get(QUEUE) == old.services.get(QUEUE)
+
+
 @st.composite
 def first_files(draw: st.DrawFn) -> File:
     """Draw a file in which each of two or three volumes has one writer."""
     file = File(draw(st.sampled_from(MODES)), {})
     for volume in draw(st.permutations(VOLUMES))[: draw(st.integers(2, 3))]:
         file = file.with_mount(draw(st.sampled_from(SERVICES[:2])), volume)
-    return file
+    return file.with_mount(QUEUE, ANONYMOUS) if draw(st.integers(0, 2)) == 2 else file
 
 
 @st.composite
 def edited(draw: st.DrawFn, file: File) -> File:
     """Draw the result of up to three edits of ``file``."""
     for _ in range(draw(st.sampled_from((1, 1, 2, 3)))):
-        results = [new for new in draw(st.sampled_from(_EDITS))(file) if new.services and new != file]
+        results = [new for new in draw(st.sampled_from(_EDITS))(file) if new != file and _is_allowed(file, new)]
         file = draw(st.sampled_from(results or [file]))
     return file

@@ -1,14 +1,12 @@
-"""Sequences of file edits, commands and host losses, and an oracle for the data in the volumes.
+"""Sequences of file edits, commands and host losses. ``volume_habits`` adds what users do outside Gary.
 
-This module imports nothing from Gary. It keeps writing numbered *marks* through every writable mount, and requires:
+These modules import nothing from Gary. A sequence keeps writing numbered *marks* through every writable mount, and
+requires:
 
-1. Every running container sees every mark of the volumes that it mounts.
+1. Every running container sees every mark of the volumes that it mounts. ``volume_oracle`` has the exceptions.
 2. A refused deploy changes nothing.
 3. With all hosts on, exactly the deployed services run, and their copies become current. The cluster is then *settled*.
    If Gary says that a service needs data from several hosts, that must be true, and its hint must work.
-
-Replication is asynchronous, so the first rule has one exception. A mark may be missing if its host lost power before
-the cluster settled again, and either the file or a promotion allowed the volume to continue from a copy.
 
 One host is off at a time, unless all reboot together. A host that is alone cannot know what the others have written.
 """
@@ -18,20 +16,17 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Protocol
 
-import hypothesis
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
-
-from tests.volume_files import VOLUMES, File, edited, first_files, volume_of
+from tests.volume_files import ANONYMOUS, QUEUE, VOLUMES, File, volume_named, volume_of
+from tests.volume_oracle import Container, Oracle
 
 HOSTS = ("h1", "h2", "h3")
 FAILOVER_S = 25
 SETTLE_TIMEOUT_S = 200
 POLL_S = 1.0
-RULES_PER_SEQUENCE = 5
+REPORT_S = 15
 
 
 class Refused(Exception):
@@ -42,24 +37,14 @@ class Unanswered(Exception):
     """A command has timed out, so it may still take effect."""
 
 
-class MissingMarks(AssertionError):
-    """A container runs without data that must have survived."""
-
-
-@dataclass(frozen=True)
-class Container:
-    """A running container. ``marks``: what it sees in each mount, such as ``state`` or ``uploads:ro``."""
-
-    host: str
-    service: str
-    id: str
-    marks: Mapping[str, Collection[int]]
-
-
 class MarkedCluster(Protocol):
     """The ``HOSTS``, with agents. Commands do not wait for their effect, and raise ``Refused`` or ``Unanswered``."""
 
-    def deploy(self, host: str, file: File) -> Mapping[str, Any]: ...
+    def deploy(self, host: str, file: File, **options: Any) -> Mapping[str, Any]:
+        """``options`` are fields of the API's request. Later commands are for this file's application."""
+
+    def events(self, host: str) -> list[str]:
+        """Return the events of a host that is on, each with its time."""
 
     def command(self, host: str, name: str, service: str = "", to: str = "") -> Mapping[str, Any]:
         """Run ``gary NAME`` for the application or one service, and return its JSON. A promotion is forced."""
@@ -81,39 +66,6 @@ class MarkedCluster(Protocol):
         """Write a mark durably. Return False if the container has ended."""
 
 
-class Oracle:
-    """Remembers the marks. ``may_use_copy``: the volumes that could continue from a copy since the cluster settled."""
-
-    def __init__(self) -> None:
-        self.marks: dict[str, set[int]] = {volume: set() for volume in VOLUMES}
-        self.may_use_copy: set[str] = set()
-        self._recent: dict[int, str] = {}
-        self._at_risk: set[int] = set()
-
-    def wrote(self, host: str, volume: str, mark: int) -> None:
-        self.marks[volume].add(mark)
-        self._recent[mark] = host
-
-    def lost_power(self, host: str) -> None:
-        self._at_risk.update(mark for mark, writer in self._recent.items() if writer == host)
-
-    def check(self, container: Container) -> None:
-        for mount, seen in container.marks.items():
-            if missing := sorted(self._required(volume_of(mount)).difference(seen)):
-                found = f"old data (up to mark {max(seen)})" if seen else "no data"
-                lacks = f"it lacks {len(missing)} marks, from {missing[0]} to {missing[-1]}"
-                raise MissingMarks(f"{container.service} on {container.host} has {found} in {mount}: {lacks}")
-
-    def settled(self, containers: Collection[Container], may_use_copy: set[str]) -> None:
-        """Require the marks that ``containers`` see from now on, and forget those that were lost legitimately."""
-        seen = {mark for container in containers for marks in container.marks.values() for mark in marks}
-        self.marks = {volume: self._required(volume) | (marks & seen) for volume, marks in self.marks.items()}
-        self.may_use_copy, self._recent, self._at_risk = may_use_copy, {}, set()
-
-    def _required(self, volume: str) -> set[int]:
-        return self.marks[volume] - self._at_risk if volume in self.may_use_copy else self.marks[volume]
-
-
 class Sequence:
     """Applies steps to a cluster and checks the rules. A failure lists the ``steps`` as Python code that replays them.
 
@@ -122,11 +74,12 @@ class Sequence:
 
     def __init__(self, cluster: MarkedCluster) -> None:
         self.cluster = cluster
-        self.steps = [f"it = Sequence({cluster!r})"]
+        self.steps = [f"it = {type(self).__name__}({cluster!r})"]
         self.file = File("off", {})
         self.off = ""
         self.has_failed = False
-        self._oracle = Oracle()
+        self._oracle = Oracle(self._await_report)
+        self._reports: set[str] = set()
         self._numbers = itertools.count(1)
         self._files: list[File] = []
         self._generations: dict[int, File] = {}
@@ -135,7 +88,8 @@ class Sequence:
         self._is_removed = self._was_removed = False
         self._is_certain = True
         """Whether the answers so far determine what should run."""
-        self._is_settled = False
+        self.is_settled = False
+        self._refusal = ""
 
     def host_of(self, service: str) -> str:
         (host,) = (container.host for container in self.cluster.containers() if container.service == service)
@@ -143,7 +97,7 @@ class Sequence:
 
     def deploy(self, host: str, file: File) -> bool:
         """Return whether the deploy was accepted."""
-        before = self._container_ids() if self._is_settled else None
+        before = self._container_ids() if self.is_settled else None
         with self._step("deploy", host, file):
             is_accepted = self._deploy(host, file)
             if not is_accepted and self._is_certain and before is not None:
@@ -155,6 +109,7 @@ class Sequence:
         with self._step("remove", host):
             if self._change(host, "remove") is not None:
                 self._is_removed = self._was_removed = True
+                self._oracle.removed()
 
     def rollback(self, host: str) -> None:
         with self._step("rollback", host):
@@ -179,7 +134,13 @@ class Sequence:
         with self._step("promote", host, service), contextlib.suppress(Refused):
             with contextlib.suppress(Unanswered), self._noting_errors():
                 self.cluster.command(host, "promote", service)
-            self._oracle.may_use_copy.update(VOLUMES)
+            self._oracle.may_use_copy.update(self._oracle.marks)
+
+    def release(self, host: str, service: str) -> None:
+        """Give up the data of a service. Only what the answer names may be lost."""
+        with self._step("release", host, service), contextlib.suppress(Refused), self._noting_errors():
+            for left in self.cluster.command(host, "release", f"{service}/1")["left"]:
+                self._oracle.give_up(*map(volume_named, left["sources"] or [ANONYMOUS]))
 
     def power_off(self, host: str) -> None:
         with self._step("power_off", host):
@@ -217,7 +178,7 @@ class Sequence:
             self._until(lambda: self._is_copied(since_s) and self._runs(), "the copies are not current", writes=False)
             self._oracle.settled(self.cluster.containers(), self.file.failing_over())
             self._booted.clear()
-        self._is_settled = True
+        self.is_settled = True
 
     def finish(self) -> None:
         """Require that the services run. Then mount the volumes that are not in use, to check their marks too."""
@@ -228,14 +189,14 @@ class Sequence:
                 self._converge()
             mounted = {volume_of(mount) for _, mount in self.file.mounts()}
             if unused := {f"check-{v}": v for v in VOLUMES if self._oracle.marks[v] and v not in mounted}:
-                file = File(self.file.mode, {**self.file.services, **unused}, self.file.exempt)
+                file = replace(self.file, services={**self.file.services, **unused}, groups={})
                 self._until(lambda: self._deploy(HOSTS[0], file), f"{file} is refused")
                 self._converge()
 
     @contextlib.contextmanager
     def _step(self, name: str, *arguments: object) -> Iterator[None]:
         self.steps.append(f"it.{name}({', '.join(map(repr, arguments))})  # at {self.cluster.now_s():.1f} s")
-        self._is_settled, self._step_began_s = False, self.cluster.now_s()
+        self.is_settled, self._step_began_s = False, self.cluster.now_s()
         try:
             yield
             self._observe()
@@ -253,11 +214,12 @@ class Sequence:
                 self.steps[-1] += note
             raise
 
-    def _deploy(self, host: str, file: File) -> bool:
+    def _deploy(self, host: str, file: File, **options: Any) -> bool:
         try:
             with self._noting_errors():
-                answer = self.cluster.deploy(host, file)
-        except Refused:
+                answer = self.cluster.deploy(host, file, **options)
+        except Refused as error:
+            self._refusal = str(error)
             return False
         except Unanswered:
             answer = None
@@ -290,10 +252,11 @@ class Sequence:
         return answer
 
     def _redeploy(self) -> None:
-        files = [self.file, *reversed(self._files)]
+        files = [replace(file, renamed=self.file.renamed) for file in (self.file, *reversed(self._files))]
         self._until(lambda: any(self._deploy(HOSTS[0], file) for file in files), "every earlier file is refused")
 
     def _power_off(self, host: str) -> None:
+        self._reports.update(self.cluster.events(host))
         self.cluster.power_off(host)
         self._oracle.lost_power(host)
 
@@ -323,8 +286,9 @@ class Sequence:
 
     def _separate_volumes(self) -> None:
         """Follow the hint, and require that it was needed."""
-        volumes = sorted({volume_of(mount) for _, mount in self.file.mounts()})
-        file = File(self.file.mode, dict.fromkeys(self.file.services, "") | {f"only-{each}": each for each in volumes})
+        volumes = sorted({volume_of(mount) for _, mount in self.file.mounts()} - {ANONYMOUS})
+        services = {name: mounts if name == QUEUE else "" for name, mounts in self.file.services.items()}
+        file = File(self.file.mode, services | {f"only-{each}": each for each in volumes}, renamed=self.file.renamed)
         assert self._deploy(HOSTS[0], file)
         self._until(self._is_converged, "the separate services do not run")
         assert len({each.host for each in self.cluster.containers() if each.marks}) > 1, "the data is on one host"
@@ -373,6 +337,15 @@ class Sequence:
             self.cluster.sleep(min(POLL_S, left_s))
             self._observe()
 
+    def _await_report(self, is_wanted: Callable[[str], bool]) -> str:
+        """Return an event of any host that ``is_wanted``, or an empty string if none comes in time."""
+        for _ in range(REPORT_S):
+            self._reports.update(event for host in HOSTS if host != self.off for event in self.cluster.events(host))
+            if found := min(filter(is_wanted, self._reports), default=""):
+                return found
+            self.cluster.sleep(1.0)
+        return ""
+
     def _container_ids(self) -> set[str]:
         return {container.id for container in self.cluster.containers()}
 
@@ -380,123 +353,9 @@ class Sequence:
         running = self.cluster.containers()
         for container in (*self.cluster.started(), *running):
             self._oracle.check(container)
-        for container, volume in itertools.product(running if writes else (), VOLUMES):
+        self._write(running if writes else ())
+
+    def _write(self, containers: Collection[Container]) -> None:
+        for container, volume in itertools.product(containers, self._oracle.marks):
             if volume in container.marks and self.cluster.write(container, volume, mark := next(self._numbers)):
                 self._oracle.wrote(container.host, volume, mark)
-
-
-class RandomSteps(RuleBasedStateMachine):
-    """Draws the steps of one sequence. The pause after a step is often too short for its work to finish."""
-
-    def __init__(self, begin: Callable[[int], Sequence]) -> None:
-        super().__init__()
-        self._begin = begin
-        self._is_begun = False
-
-    @initialize(data=st.data(), seed=st.integers(0, 99), file=first_files())
-    def first_deploy(self, data: st.DataObject, seed: int, file: File) -> None:
-        hypothesis.assume(seed)  # Every run begins with the same, simplest example.
-        self._draw = data.draw
-        host, pause_s = self._one_of(*HOSTS), self._one_of(None, None, None, 0.3, 2)
-        self.it, self._is_begun = self._begin(seed), True
-        assert self.it.deploy(host, file), self.it.steps
-        self._pause(pause_s)
-
-    @rule()
-    def edit(self) -> None:
-        self.it.deploy(self._host(), self._draw(edited(self.it.file)))
-        self._pause()
-
-    @rule()
-    def edit_and_roll_back(self) -> None:
-        self.edit()
-        self.it.rollback(self._host())
-        self._pause()
-
-    @rule()
-    def remove_and_redeploy(self) -> None:
-        self.it.remove(self._host())
-        self._pause()
-        self._maybe(self.toggle_power)
-        file = self.it.file
-        self.it.deploy(self._host(), self._draw(edited(file) | st.sampled_from((replace(file, mode="off"), file))))
-        self._pause()
-
-    @rule()
-    def stop_and_start(self) -> None:
-        self.it.stop(self._host(), self._one_of("", *self.it.file.services))
-        self._pause()
-        self._maybe(self.toggle_power, self.edit, self.move)
-        self.it.start(self._host())
-        self._pause()
-
-    @rule()
-    def move(self) -> None:
-        service = self._one_of(*self.it.file.services)
-        sources = [each.host for each in self.it.cluster.containers() if each.service == service][:1]
-        self.it.move(self._host(), service, self._one_of(*(host for host in HOSTS if host not in sources)))
-        self._pause()
-        self._maybe(self.edit)
-
-    @rule()
-    def lose_writer(self) -> None:
-        """Switch off a host that has data, for long enough that another one can take over."""
-        writers = [(each.host, each.service) for each in self.it.cluster.containers() if each.marks]
-        host, service = self._one_of(*sorted(writers) or itertools.product(HOSTS, self.it.file.services))
-        if not self.it.off:
-            self.it.power_off(host)
-        self.it.wait(FAILOVER_S if self.it.file.mode == "failover" else 8)
-        if self._one_of(False, True):
-            self.it.promote(self._host(), service)
-            self._pause()
-        self._maybe(self.remove_and_redeploy, self.edit)
-
-    @rule()
-    def toggle_power(self) -> None:
-        if self.it.off:
-            self.it.boot()
-        elif host := self._one_of(*HOSTS, ""):
-            self.it.power_off(host)
-        else:
-            self.it.reboot_all()
-        self._pause()
-
-    def teardown(self) -> None:
-        if self._is_begun and not self.it.has_failed:
-            self.it.finish()
-
-    def _one_of(self, *choices: Any) -> Any:
-        return self._draw(st.sampled_from(choices))
-
-    def _maybe(self, *steps: Callable[[], None]) -> None:
-        if index := self._draw(st.integers(0, len(steps))):
-            steps[index - 1]()
-
-    def _host(self) -> Any:
-        return self._one_of(*(host for host in HOSTS if host != self.it.off))
-
-    def _pause(self, *choices: float | None) -> None:
-        """Wait for one of ``choices`` seconds. None means until the cluster has settled."""
-        seconds = self._one_of(*choices or (8 if self.it.off else None, 0, 0.1, 0.4, 1, 4))
-        if seconds is None:
-            self.it.settle()
-        elif seconds:
-            self.it.wait(seconds)
-
-
-def run_random(begin: Callable[[int], Sequence], seed: int) -> None:
-    """Run one random sequence. ``begin`` gets a seed for the cluster, and returns an empty sequence.
-
-    Within one longer run, Hypothesis would spend most of the time on near copies of earlier sequences.
-    """
-    settings = hypothesis.settings(
-        max_examples=1,
-        stateful_step_count=RULES_PER_SEQUENCE,
-        phases=[hypothesis.Phase.generate],
-        suppress_health_check=list(hypothesis.HealthCheck),
-        verbosity=hypothesis.Verbosity.quiet,
-        report_multiple_bugs=False,
-        deadline=None,
-        database=None,
-    )
-    run_state_machine_as_test(hypothesis.seed(seed)(lambda: RandomSteps(begin)), settings=settings)

@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from gary import compose
-from gary.core.io.effects import Effect, Persist, SetAlarm
+from gary.core.io.effects import Effect, Notify, Persist, SetAlarm
 from gary.core.io.io_requests import RequestIo
+from gary.core.io.project_requests import AdoptVolumes
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
 from gary.operations import OPERATIONS
 from gary.runtime.base import ContainerState, StartRequest
+from gary.runtime.other_containers import OtherContainer, OtherMount
 from gary.spec import to_json
 from gary.spec.host_data import EMPTY
 from gossip import Send
 from simulations.cluster import FORMING_S, Cluster
 from simulations.content.host_data import Run, mount_key
 from simulations.host import Host
-from tests.volume_files import APP, File
-from tests.volume_sequences import HOSTS, Container, Refused, Unanswered
+from tests.simulations.disk_changes import delete, unmount
+from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, File, volume_named, volume_of
+from tests.volume_oracle import Container
+from tests.volume_sequences import HOSTS, Refused, Unanswered
 
 _PATH = "/srv/shop/files"
+_ORDINARY = {**{each: f"{APP}_{each}" for each in VOLUMES}, PATH: _PATH, ANONYMOUS: "a" * 64}
+"""What Compose mounts."""
+_COMPOSE_S = 1.0
 _EFFECTS_PER_S_MAX = 3000
 _ENGINE_DELAYS_S = (1.0, 0.0, 0.3)
 """With a slow engine, the next step arrives during a start, an import or an export."""
@@ -31,16 +38,19 @@ _MARK = "mark"
 
 
 class Simulated:
-    """A ``MarkedCluster`` whose agents are of ``release``, by default the current version."""
+    """A ``UsedCluster`` whose agents are of ``release``, by default the current version."""
 
     def __init__(self, seed: int = 1, release: str = "") -> None:
         self.cluster = Cluster(len(HOSTS), seed, has_private_networks=True)
         self.hosts = dict(zip(HOSTS, self.cluster.hosts, strict=True))
         self._release = release
+        self._app = APP
+        self._events: dict[str, list[str]] = {name: [] for name in HOSTS}
+        self._mount: dict[str, Callable[[], None]] = {}
         self._started: list[Container] = []
         for name, host in self.hosts.items():
             host.name, host.release = name, release
-            host.files.own[_PATH] = EMPTY
+            host.files.own[_PATH], host.data.disks = EMPTY, {_PATH}
         self.cluster.join_all()
         assert self.cluster.run_until(self.cluster.sees_all, 30.0)
         self.cluster.run(FORMING_S)
@@ -50,6 +60,11 @@ class Simulated:
         self._second, self._effects = 0, 0
         for kind in (Send, Persist, RequestIo, SetAlarm):
             self.cluster.driver.watch(kind, self._count)
+        self.cluster.driver.watch(Notify, self._log)
+        self.cluster.driver.watch(RequestIo, _adopt)
+
+    def _log(self, host: Host, effect: Notify) -> None:
+        self._events[host.name].append(f"{self.now_s()} {effect.event.message}")
 
     def _count(self, host: Host, effect: Effect) -> None:
         """Fail on an endless loop, which would otherwise look like a slow test."""
@@ -60,20 +75,29 @@ class Simulated:
     def __repr__(self) -> str:
         return f"Simulated({self.cluster.seed}, {self._release!r})"
 
-    def deploy(self, host: str, file: File) -> Mapping[str, Any]:
+    def deploy(self, host: str, file: File, **options: Any) -> Mapping[str, Any]:
         try:
             spec = compose.load(None, {}, text=json.dumps(file.compose("img", _PATH)))
         except compose.ComposeErrors as error:
             raise Refused(error.errors[0].reason) from error
-        return self._ask(host, "deploy", {"spec": to_json(spec)})
+        answer = self._ask(host, "deploy", {"spec": to_json(spec), **options})
+        self._app = spec.name
+        return answer
+
+    def events(self, host: str) -> list[str]:
+        return self._events[host]
 
     def command(self, host: str, name: str, service: str = "", to: str = "") -> Mapping[str, Any]:
         arguments: dict[str, dict[str, Any]] = {
             "stop": {"services": service.split()},
             "move": {"slot": service, "to": to},
             "promote": {"slot": service, "force": True},
+            "release": {"slot": service},
+            "accept": {"slot": service, "empty": True},
         }
-        return self._ask(host, name, {"app": APP, **arguments.get(name, {})})
+        if name == "export-data":
+            return self._ask(host, "export_data", {"application": self._app})
+        return self._ask(host, name, {"app": self._app, **arguments.get(name, {})})
 
     def _ask(self, host: str, operation: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
         try:
@@ -81,7 +105,9 @@ class Simulated:
         except CommandError as error:
             if error.code is ErrorCode.INTERNAL:
                 raise
-            raise (Unanswered if error.code is ErrorCode.TIMEOUT else Refused)(error.message) from error
+            raise (Unanswered if error.code is ErrorCode.TIMEOUT else Refused)(
+                f"{error.message}; {error.hint}"
+            ) from error
         return answer
 
     def power_off(self, host: str) -> None:
@@ -110,11 +136,86 @@ class Simulated:
 
     def write(self, container: Container, volume: str, mark: int) -> bool:
         data = self.hosts[container.host].data
-        request = data.requests[container.id]
-        key = _keys(request)[volume]
-        contents = data.contents_for(request, key)
+        if request := data.requests.get(container.id):
+            contents = data.contents_for(request, key := _keys(request)[volume])
+        else:
+            contents, key = data.contents, _ORDINARY[volume]
         contents[key] = (*contents.get(key, ()), Run(_MARK, str(mark), self.now_s()))
         return True
+
+    # Outside Gary
+
+    def on_disk(self, host: str) -> dict[str, Collection[int]]:
+        found: dict[str, Collection[int]] = {}
+        for key, runs in self.hosts[host].data.contents.items():
+            if (key in _ORDINARY.values() or key.endswith(ANONYMOUS)) and (marks := _marks(runs)):
+                found[volume_named(key)] = [*found.get(volume_named(key), ()), *marks]
+        return found
+
+    def prune(self, host: str) -> None:
+        for key in self._unused(host):
+            delete(self.hosts[host], key)
+
+    def delete(self, host: str, volume: str) -> None:
+        if volume == PATH or _ORDINARY[volume] in self._unused(host):
+            delete(self.hosts[host], _ORDINARY[volume])
+            self.hosts[host].files.own.update({_PATH: EMPTY} if volume == PATH else {})
+
+    def _unused(self, name: str) -> list[str]:
+        host = self.hosts[name]
+        requests = (host.data.requests[each.id] for each in host.engine.present(self.now_s()))
+        used = {_PATH, *(key for request in requests for key in _keys(request).values())}
+        return [] if host.data.held else [key for key in host.data.contents if key not in used]
+
+    def restore(self, host: str, volume: str, marks: Collection[int]) -> None:
+        self.hosts[host].data.contents[_ORDINARY[volume]] = tuple(Run(_MARK, str(each), self.now_s()) for each in marks)
+
+    def set_mounted(self, host: str, *, is_mounted: bool) -> None:
+        if is_mounted:
+            self._mount.pop(host)()
+        else:
+            self._mount[host] = unmount(self.hosts[host], _PATH)
+
+    def docker(self, verb: str, container: Container) -> None:
+        engine = self.hosts[container.host].engine
+        (engine.stop_by_hand if verb == "stop" else engine.start_by_hand)(container.id, self.now_s())
+
+    def compose_up(self, name: str, file: File) -> list[Container]:
+        host, project, containers = self.hosts[name], file.renamed or APP, []
+        self.sleep(_COMPOSE_S)
+        for service, mounts in file.services.items():
+            id, keys = f"{project}-{service}-1", {mount: _ORDINARY[volume_of(mount)] for mount in mounts.split()}
+            others = tuple(map(_other_mount, keys))
+            host.projects.containers += [OtherContainer(id, id, project, service, 1, is_running=True, mounts=others)]
+            marks = {mount: _marks(host.data.contents.get(key, ())) for mount, key in keys.items()}
+            containers.append(Container(name, service, id, marks))
+        self.cluster.driver.engine_changed(host)
+        return containers
+
+    def compose_down(self, host: str) -> None:
+        self.hosts[host].projects.containers = []
+        self.hosts[host].data.contents.pop(_ORDINARY[ANONYMOUS], None)
+        self.cluster.driver.engine_changed(self.hosts[host])
+
+    def restart_agent(self, host: str) -> None:
+        self.cluster.restart(self.hosts[host])
+
+
+def _other_mount(mount: str) -> OtherMount:
+    source = {"path" if (volume := volume_of(mount)) == PATH else "volume": _ORDINARY[volume]}
+    return OtherMount(f"/mnt/{volume}", is_writable=mount == volume, **source)
+
+
+def _adopt(host: Host, effect: RequestIo) -> None:
+    """The simulator names an anonymous volume after its slot."""
+    for owner, names in effect.question.volumes.items() if isinstance(effect.question, AdoptVolumes) else ():
+        for target, name in (each for each in names.items() if each[1] in host.data.contents):
+            delete(host, key := f"{owner.deployment}:{owner.slot}:{target}")
+            host.data.contents[key] = host.data.contents.pop(name)
+
+
+def _marks(runs: Collection[Run]) -> list[int]:
+    return [int(run.slot) for run in runs if run.host == _MARK]
 
 
 def _keys(request: StartRequest) -> dict[str, str]:
@@ -123,8 +224,5 @@ def _keys(request: StartRequest) -> dict[str, str]:
 
 
 def _container(host: Host, id: str, request: StartRequest) -> Container:
-    marks = {
-        mount: [int(run.slot) for run in host.data.contents_for(request, key).get(key, ()) if run.host == _MARK]
-        for mount, key in _keys(request).items()
-    }
+    marks = {mount: _marks(host.data.contents_for(request, key).get(key, ())) for mount, key in _keys(request).items()}
     return Container(host.name, service_of(request.labels.slot), id, marks)

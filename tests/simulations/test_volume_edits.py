@@ -12,7 +12,8 @@ from tests.simulations.marked_cluster import Simulated
 from tests.simulations.replicated import VOLUME, Replicated, database, live_data
 from tests.simulations.support import replace_with_release
 from tests.volume_files import APP, File
-from tests.volume_sequences import HOSTS, MissingMarks, Sequence
+from tests.volume_oracle import MissingMarks
+from tests.volume_sequences import HOSTS, Sequence
 
 pytestmark = pytest.mark.long
 

@@ -6,8 +6,10 @@ import re
 
 import pytest
 
+from tests.random_volume_steps import run_random
 from tests.simulations.marked_cluster import Simulated
-from tests.volume_sequences import MissingMarks, Sequence, run_random
+from tests.volume_habits import UserSequence
+from tests.volume_oracle import MissingMarks
 
 pytestmark = pytest.mark.long
 SEEDS = [pytest.param(seed, marks=() if seed < 4 else pytest.mark.soak) for seed in range(2020)]
@@ -15,7 +17,7 @@ SEEDS = [pytest.param(seed, marks=() if seed < 4 else pytest.mark.soak) for seed
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"part{seed % 4 + 1}-{seed}")
 def test_a_random_sequence_keeps_all_data(seed: int) -> None:
-    run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed)), seed)
+    run_random(lambda cluster_seed: UserSequence(Simulated(cluster_seed)), seed)
 
 
 @pytest.mark.soak
@@ -31,7 +33,7 @@ def test_random_sequences_find_that_gary_0_14_starts_services_empty(seed: int, s
 
     def steps_to_failure(cluster_seed: int) -> list[str]:
         try:
-            run_random(lambda _: Sequence(Simulated(cluster_seed, "0.14.0")), seed)
+            run_random(lambda _: UserSequence(Simulated(cluster_seed, "0.14.0")), seed)
         except MissingMarks as error:
             return re.findall(r"it\.(\w+)\(", error.__notes__[0]) if "has no data" in str(error) else []
         return []

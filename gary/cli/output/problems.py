@@ -37,7 +37,12 @@ def other_titles(answer: Answer) -> list[str]:
 
 
 def _has_no_section(row: Answer) -> bool:
-    return row.get("code") in (ProblemCode.REPLICAS_NOT_SPREAD, ProblemCode.SECOND_INSTANCE_SUSPECTED)
+    return row.get("code") in (
+        ProblemCode.REPLICAS_NOT_SPREAD,
+        ProblemCode.SECOND_INSTANCE_SUSPECTED,
+        ProblemCode.DATA_REPLACED,
+        ProblemCode.DATA_LEFT_BEHIND,
+    )
 
 
 def replica_warnings(answer: Answer) -> list[str]:

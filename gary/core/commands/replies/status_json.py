@@ -24,7 +24,13 @@ from gary.core.deployments.data.data_places import all_copies, data_names, store
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.health.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
+from gary.core.deployments.health.problems import (
+    Naming,
+    has_finding,
+    is_completed_and_unassigned,
+    is_left_over,
+    start_advice,
+)
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
@@ -454,7 +460,7 @@ def missing(
             detail = f"{assignment.holder.reason}; {start_advice(state, slot)}"
         elif assignment.holder is not None:
             detail = assignment.holder.reason or "the replica is failing"
-            if assignment.places and slot not in replicated:
+            if assignment.places and slot not in replicated and not has_finding(state, assignment.holder):
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
         elif assignment.held and slot in replicated:
             where = ", ".join(map(names, sorted(assignment.places)))

@@ -264,7 +264,7 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
         yield Problem(each.node, each.code, each.cause, fix, title, each.slot)
 
 
-def _has_finding(state: State, promise: Promise) -> bool:
+def has_finding(state: State, promise: Promise) -> bool:
     """Whether a finding of the promise's node already gives its reason, which may be shortened."""
     causes = (each.cause for each in state.data_findings if each.node == promise.node)
     return bool(promise.reason) and any(cause.startswith(promise.reason) for cause in causes)
@@ -298,7 +298,7 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         yield Problem(
             holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
         )
-    elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
+    elif holder.state is PromiseState.FAILING and not has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
 
