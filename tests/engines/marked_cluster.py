@@ -64,7 +64,7 @@ class OnEngines:
         return answer
 
     def events(self, host: str) -> list[str]:
-        return [f"{each['at_s']} {each['message']}" for each in self._hosts[host].agent.events()]
+        return [f"{each['at']} {each['message']}" for each in self._hosts[host].agent.events()]
 
     def command(self, host: str, name: str, service: str = "", to: str = "") -> Mapping[str, Any]:
         """Use the API for the frequent ``status``, and for ``promote``, which has no ``--detach``."""
