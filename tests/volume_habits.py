@@ -6,6 +6,7 @@ If Gary says that data is missing, the user must have taken it away. The sequenc
 from __future__ import annotations
 
 import contextlib
+import math
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
@@ -39,7 +40,8 @@ class UsedCluster(MarkedCluster, Protocol):
     def docker(self, verb: str, container: Container) -> None:
         """Run ``docker stop`` or ``docker start``."""
 
-    def compose_up(self, host: str, file: File) -> list[Container]: ...
+    def compose_up(self, host: str, file: File) -> list[Container]:
+        """Raises ``Refused`` if the name of a replicated volume cannot be mounted there."""
 
     def compose_down(self, host: str) -> None: ...
 
@@ -55,6 +57,7 @@ class UserSequence(Sequence):
         """The marks that were taken from each host and volume, and the remedy if Gary misses them."""
         self._remedied: set[tuple[str, str]] = set()
         self._unmounted: set[str] = set()
+        self._exported_to: list[str] = []
 
     def restart_agent(self, host: str) -> None:
         with self._step("restart_agent", host):
@@ -121,13 +124,20 @@ class UserSequence(Sequence):
                 if row["kind"] != ANONYMOUS and (row["host"], volume := volume_named(row["name"])) not in self._taken:
                     marks = {volume: self.cluster.on_disk(row["host"]).get(volume, ())}
                     self._oracle.check(Container(row["host"], "the export", "", marks))
-        return sorted({row["host"] for row in rows})
+        hosts = sorted({row["host"] for row in rows})
+        self._exported_to = hosts if len(hosts) == 1 else []
+        return hosts
 
     def come_from_compose(self, host: str, file: File, takes_over: bool) -> None:
         """Let Compose write to whatever the host has, and deploy. If Gary asks, choose Compose's data."""
         with self._step("come_from_compose", host, file, takes_over):
             self._forget_anonymous()
-            former, containers = set().union(*self._oracle.marks.values()), self.cluster.compose_up(host, file)
+            try:
+                former, containers = set().union(*self._oracle.marks.values()), self.cluster.compose_up(host, file)
+            except Refused:
+                assert host not in self._exported_to, "Compose cannot use the exported data"
+                return
+            self._exported_to = []
             self._write(containers)
             self._oracle.is_taken_over = takes_over
             if not takes_over:
@@ -140,6 +150,20 @@ class UserSequence(Sequence):
                 assert self._deploy(HOSTS[0], file, take_over=takes_over, use_data=[host]), self._refusal
             self._converge()
             self.cluster.compose_down(host)
+
+    def _deploy_as_advised(self, file: File) -> bool:
+        """Once the user has deleted the newest data, Gary may ask about older copies. Choose by the marks."""
+        chosen: list[str] = []
+        while not self._deploy(HOSTS[0], file, use_data=chosen):
+            labels = set(re.findall(r"--use-data (h[\w:]+)", self._refusal)).difference(chosen)
+            if not labels or not self._oracle.replaced:
+                return False
+            chosen.append(max(sorted(labels), key=self._newest_mark))
+        return True
+
+    def _newest_mark(self, label: str) -> float:
+        """Replicated storage, which cannot be read from here, always has newer data than an ordinary copy."""
+        return math.inf if ":" in label else max(map(max, self.cluster.on_disk(label).values()), default=0)
 
     def _forget_anonymous(self) -> None:
         self._oracle.is_taken_over = False

@@ -109,7 +109,6 @@ class Sequence:
         with self._step("remove", host):
             if self._change(host, "remove") is not None:
                 self._is_removed = self._was_removed = True
-                self._oracle.removed()
 
     def rollback(self, host: str) -> None:
         with self._step("rollback", host):
@@ -190,7 +189,7 @@ class Sequence:
             mounted = {volume_of(mount) for _, mount in self.file.mounts()}
             if unused := {f"check-{v}": v for v in VOLUMES if self._oracle.marks[v] and v not in mounted}:
                 file = replace(self.file, services={**self.file.services, **unused}, groups={})
-                self._until(lambda: self._deploy(HOSTS[0], file), f"{file} is refused")
+                self._until(lambda: self._deploy_as_advised(file), f"{file} is refused")
                 self._converge()
 
     @contextlib.contextmanager
@@ -223,6 +222,8 @@ class Sequence:
             return False
         except Unanswered:
             answer = None
+        if self._is_removed:
+            self._oracle.removed()
         self._files.append(file)
         self._oracle.may_use_copy |= file.failing_over()
         # A host that has just booted may not know of a removal, which then wins.
@@ -253,7 +254,10 @@ class Sequence:
 
     def _redeploy(self) -> None:
         files = [replace(file, renamed=self.file.renamed) for file in (self.file, *reversed(self._files))]
-        self._until(lambda: any(self._deploy(HOSTS[0], file) for file in files), "every earlier file is refused")
+        self._until(lambda: any(map(self._deploy_as_advised, files)), "every earlier file is refused")
+
+    def _deploy_as_advised(self, file: File) -> bool:
+        return self._deploy(HOSTS[0], file)
 
     def _power_off(self, host: str) -> None:
         self._reports.update(self.cluster.events(host))

@@ -13,6 +13,7 @@ from typing import Any
 
 from tests.engines.engines import IMAGE, EngineError, RunningContainer, request
 from tests.engines.hosts import Cluster, Host
+from tests.engines.namespaces import CommandError
 from tests.engines.test_from_compose import compose, write
 from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, File
 from tests.volume_oracle import Container
@@ -161,11 +162,14 @@ class OnEngines:
         self._hosts[container.host].docker(verb, container.id)
 
     def compose_up(self, name: str, file: File) -> list[Container]:
-        """The name of a removed application's replicated volume is an error, which the user removes first."""
         host = self._hosts[name]
-        for volume in () if self.containers() else set(VOLUMES).difference([PATH], self.on_disk(name)):
-            self.delete(name, volume)
-        compose(host, write(host, self._parent, file.compose(IMAGE, str(self._path))), "up", "--detach")
+        try:
+            compose(host, write(host, self._parent, file.compose(IMAGE, str(self._path))), "up", "--detach")
+        except CommandError as error:
+            if "file name too long" not in str(error):
+                raise
+            self.compose_down(name)
+            raise Refused(error) from error
         return [self._read(host, each) for each in host.engine.containers(_COMPOSE_SERVICE)]
 
     def compose_down(self, host: str) -> None:

@@ -80,7 +80,7 @@ class Simulated:
             spec = compose.load(None, {}, text=json.dumps(file.compose("img", _PATH)))
         except compose.ComposeErrors as error:
             raise Refused(error.errors[0].reason) from error
-        answer = self._ask(host, "deploy", {"spec": to_json(spec), **options})
+        answer = self._ask(host, "deploy", {"spec": to_json(spec), **{key: it for key, it in options.items() if it}})
         self._app = spec.name
         return answer
 

@@ -19,7 +19,9 @@ _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
     rollback run scale secret start start_run stop
 """
-_ADMIN = f"{_DEPLOY} grant grant_role promote read_backup release remove remove_snapshot restore restore_snapshot"
+_ADMIN = (
+    f"{_DEPLOY} accept grant grant_role promote read_backup release remove remove_snapshot restore restore_snapshot"
+)
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
 _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
@@ -53,12 +55,14 @@ PERMITTED = {
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
-        report resolve_run run run_backup snapshot_ticket start_run
+        report resolve_run run run_backup snapshot_ticket start_run accept_findings
     """,
 }
 ROLES = [str(role) for role in Role]
 AFTER_0_14 = {
     *_NOTIFY.split(),
+    "accept",
+    "accept_findings",
     "check_addresses",
     "check_grant",
     "revoke_key",

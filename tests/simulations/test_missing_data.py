@@ -179,6 +179,17 @@ def test_the_directories_that_gary_replaces_itself_are_no_problem():
 
 
 @pytest.mark.long
+def test_exported_data_is_watched_while_no_service_mounts_it():
+    it = Shop(hosts=3)
+    for spec in (database(replicate=OFTEN), app(1)):
+        it.deploy(spec)
+    delete(it.home, it.key)
+    it.deploy(database())
+    assert "data_missing" in it.problems()
+    assert it.key not in it.home.data.contents
+
+
+@pytest.mark.long
 def test_a_running_service_of_the_last_release_is_protected_without_a_restart():
     it = Shop(hosts=1, release="0.16.0")
     started, it.home.release = it.cluster.started(), ""

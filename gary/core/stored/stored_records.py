@@ -24,6 +24,7 @@ The records, by table and name:
                  directories/<deployment>
                                     [[key, instance, identity, disk_hash, has_data, slot, target, volume], ...]: where
                                     this host has seen the deployment's data (``known_directories``)
+                 used/<deployment>  {hash: at_s}: when Gary last used each volume and path here (``data_uses``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>

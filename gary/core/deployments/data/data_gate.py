@@ -263,7 +263,8 @@ class DataGate:
 
     def _mounts(self) -> tuple[DataMount, ...]:
         """Return the named volumes and paths to look at. A restore changes directories, so those are left out."""
-        mounts = {*self._data().needed, *(mount for mount, _ in self._known() if mount in self._data().unused)}
+        data = self._data()
+        mounts = {*data.needed, *data.stored, *(mount for mount, _ in self._known() if mount in data.unclaimed)}
         return tuple(sorted(mount for mount in mounts if not self._is_being_restored(mount)))
 
     def _anonymous_slots(self) -> list[Slot]:
@@ -297,7 +298,7 @@ class DataGate:
         if known := self._node.directories.of(self._id):
             data = self._data()
             anonymous = (DataMount(DataKind.ANONYMOUS, each.target, each.slot) for each in known.values() if each.slot)
-            for mount in sorted((*data.needed, *data.unused, *data.elsewhere, *anonymous)):
+            for mount in sorted((*data.stored, *data.elsewhere, *data.unclaimed, *anonymous)):
                 if each := known.get(key_of(mount)):
                     yield mount, each
 

@@ -6,11 +6,11 @@ A named volume or path belongs to no single slot, so its ``DataMount`` has none 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from posixpath import normpath
 
 from gary.core.deployments.data.data_mounts import place_of
-from gary.core.deployments.data.data_places import is_abandoned, where
+from gary.core.deployments.data.data_places import has_any_data, is_abandoned, where
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
@@ -27,30 +27,39 @@ class WatchedData:
     """A deployment's named volumes and paths, as one node sees them.
 
     - ``needed``: those that a service needs on this node, now or at its next start, each with a slot that does.
-    - ``unused``: those that only other nodes' slots or other versions mount. ``elsewhere``: those that were moved away
-      or released.
+    - ``stored``: those whose newest data is on this node, even if no service mounts them now.
+    - ``elsewhere``: those that were moved away or released. ``unclaimed``: the others, such as a global service's.
     """
 
-    needed: dict[DataMount, Slot]
-    unused: frozenset[DataMount]
-    elsewhere: frozenset[DataMount]
+    needed: dict[DataMount, Slot] = field(default_factory=dict)
+    stored: set[DataMount] = field(default_factory=set)
+    elsewhere: set[DataMount] = field(default_factory=set)
+    unclaimed: set[DataMount] = field(default_factory=set)
 
 
 def watched_data(state: State, node: NodeId) -> WatchedData:
+    data, newest = WatchedData(), state.locations.newest() if has_any_data(state) else ()
     versions = (service for spec in state.specs.values() for service in spec.services if service.mounts)
     written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(service)}
+    for name in sorted({claim.name for claim in newest}.difference(state.locations.names(written.values()))):
+        written |= dict.fromkeys(_data_named(state, name), name)
     promised = [(promise.slot, state.promised(promise)) for promise in state.promises_of(node)]
-    newest, needed, elsewhere = state.locations.newest() if written else (), {}, set()
-    for mount, source in written.items():
-        claims = [claim for claim in newest if claim.name in state.locations.names((source,))]
+    for mount, name in zip(written, state.locations.names(written.values()), strict=True):
+        claims = [claim for claim in newest if claim.name == name]
         indexes = [claim.index for claim in claims if claim.node == node]
-        stored = ((f"{name}/{index}", service) for index in indexes for name, service in state.services.items())
-        users = [slot for slot, service in (*promised, *stored) if service and needs(state, slot, service, mount)]
-        if claims and not indexes:
-            elsewhere.add(mount)
-        elif users:
-            needed[mount] = users[0]
-    return WatchedData(needed, frozenset(written.keys() - needed.keys() - elsewhere), frozenset(elsewhere))
+        (data.stored if indexes else data.elsewhere if claims else data.unclaimed).add(mount)
+        stopped = ((f"{each.name}/{index}", each) for index in indexes for each in state.services.values())
+        users = (slot for slot, service in (*promised, *stopped) if service and needs(state, slot, service, mount))
+        if mount not in data.elsewhere and (user := next(users, "")):
+            data.needed[mount] = user
+    return data
+
+
+def _data_named(state: State, name: str) -> list[DataMount]:
+    """Return what a claim can mean if no version of the file has its mount any more."""
+    if name.startswith("/"):
+        return [DataMount(DataKind.PATH, name, "")]
+    return [DataMount(DataKind.VOLUME, each, "") for each in (name, f"{state.name}_{name}")]
 
 
 def needs(state: State, slot: Slot, service: Service, data: DataMount) -> bool:
