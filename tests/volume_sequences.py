@@ -27,6 +27,7 @@ FAILOVER_S = 25
 SETTLE_TIMEOUT_S = 200
 POLL_S = 1.0
 REPORT_S = 15
+HEALTHY_S = 2.5
 
 
 class Refused(Exception):
@@ -80,6 +81,7 @@ class Sequence:
         self.has_failed = False
         self._oracle = Oracle(self._await_report)
         self._reports: set[str] = set()
+        self._first_seen_s: dict[str, float] = {}
         self._numbers = itertools.count(1)
         self._files: list[File] = []
         self._generations: dict[int, File] = {}
@@ -357,7 +359,12 @@ class Sequence:
         running = self.cluster.containers()
         for container in (*self.cluster.started(), *running):
             self._oracle.check(container)
-        self._write(running if writes else ())
+        self._write(list(filter(self._has_clients, running)) if writes else ())
+
+    def _has_clients(self, container: Container) -> bool:
+        """An anonymous volume counts as data once its container has been healthy, because it has no traffic before."""
+        since_s = self._first_seen_s.setdefault(container.id, self.cluster.now_s())
+        return ANONYMOUS not in container.marks or self.cluster.now_s() > since_s + HEALTHY_S
 
     def _write(self, containers: Collection[Container]) -> None:
         for container, volume in itertools.product(containers, self._oracle.marks):

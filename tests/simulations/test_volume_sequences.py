@@ -1,8 +1,6 @@
-"""No sequence of file edits, commands and host losses starts a service without its data."""
+"""No sequence of edits, commands, host losses and changes outside Gary starts a service without its data."""
 
 from __future__ import annotations
-
-import re
 
 import pytest
 
@@ -21,21 +19,13 @@ def test_a_random_sequence_keeps_all_data(seed: int) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(
-    ("seed", "steps"),
-    [
-        pytest.param(263, "deploy settle deploy wait", id="part1-a volume changes its service"),
-        pytest.param(509, "deploy settle power_off wait remove wait boot wait deploy settle", id="part1-a redeploy"),
-    ],
-)
-def test_random_sequences_find_that_gary_0_14_starts_services_empty(seed: int, steps: str) -> None:
-    """The result also depends on the hosts' IDs, so the sequence runs on several clusters."""
-
-    def steps_to_failure(cluster_seed: int) -> list[str]:
+@pytest.mark.parametrize("release", ["0.16.0"], ids=lambda release: f"part1-{release}")
+def test_random_sequences_find_that_a_release_starts_services_without_their_data(release: str) -> None:
+    def failure(seed: int) -> type[Exception] | None:
         try:
-            run_random(lambda _: UserSequence(Simulated(cluster_seed, "0.14.0")), seed)
-        except MissingMarks as error:
-            return re.findall(r"it\.(\w+)\(", error.__notes__[0]) if "has no data" in str(error) else []
-        return []
+            run_random(lambda cluster_seed: UserSequence(Simulated(cluster_seed, release)), seed)
+        except AssertionError as error:
+            return type(error)
+        return None
 
-    assert steps.split() in map(steps_to_failure, range(1, 20))
+    assert MissingMarks in map(failure, range(20))

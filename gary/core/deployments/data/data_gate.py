@@ -146,6 +146,9 @@ class DataGate:
 
     def advance(self, wake_up: WakeUp) -> None:
         """Look again if that is due, and tell the other members what was found."""
+        if self._replication.state.take_over:  # Compose's data counts, whatever an earlier deploy has had.
+            self._node.directories.save(self._id, {})
+            return
         self._forget_moved_data()
         here, state, mounts, slots = self._node, self._replication.state, self._mounts(), self._anonymous_slots()
         if mounts or slots:

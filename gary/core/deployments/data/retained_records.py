@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 
 from gary.core.deployments.containers.hostnames import set_hostnames
@@ -42,6 +42,7 @@ def homes_to_retain(
         kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
         if kept or not home.sources or home.slot in last.adopted:
             homes.append(replace(home, sources=kept))
+    homes += _released_without_successor(last) if state.is_removed else ()
     listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
     homes += [
         Home(claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node))
@@ -53,6 +54,20 @@ def homes_to_retain(
     copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
+
+
+def _released_without_successor(state: State) -> Iterator[Home]:
+    """Yield the homes of released slots that have not started elsewhere. A removal cancels such a release.
+
+    The former home may not know of it. If a later deploy started empty, that node's older data would win on its return.
+    """
+    for slot, move in state.latest_moves.items():
+        former = [home for home in state.homes if home.slot == slot and home.node in state.holders]
+        if former and not move.to and slot not in state.recorded_homes:
+            home = max(former, key=lambda each: (each.turn, -each.since))
+            claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
+            if released := tuple(source for source, claim in claims.items() if claim and not claim.node):
+                yield replace(home, sources=released)
 
 
 def _without_name(state: State, hostname: str) -> str:

@@ -1,0 +1,117 @@
+"""What users do outside Gary loses no data unnoticed. ``UserSequence`` checks that at every step."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulations.marked_cluster import Simulated
+from tests.volume_files import File
+from tests.volume_habits import UserSequence
+from tests.volume_sequences import HOSTS
+
+pytestmark = pytest.mark.long
+
+PLAIN = File("off", {"db": "path state"})
+REPLICATED = replace(PLAIN, mode="failover")
+QUEUE = File("off", {"queue": "anonymous"})
+
+
+def deploy(it, file):
+    """Return the host of the service, and another one."""
+    assert it.deploy("h1", file)
+    it.settle()
+    home = it.host_of(*file.services)
+    return home, min(set(HOSTS) - {home})
+
+
+def remove(it):
+    it.remove("h1")
+    it.settle()
+
+
+def prune_during_a_stop(it):
+    home, other = deploy(it, PLAIN)
+    it.stop(other)
+    it.settle()
+    it.prune(home, "restore an old copy")
+    it.start(other)
+
+
+def boot_without_the_disk(it):
+    it.boot_without_disk(deploy(it, PLAIN)[0])
+
+
+def lose_the_host_of_a_taken_over_volume(it):
+    it.come_from_compose("h2", QUEUE, True)
+    it.power_off("h2")
+    it.wait(25)
+
+
+def take_over_after_a_trial(it):
+    home, _ = deploy(it, REPLICATED)
+    remove(it)
+    it.come_from_compose(home, PLAIN, True)
+
+
+def rename(it):
+    deploy(it, REPLICATED)
+    remove(it)
+    it.rename("h1", replace(REPLICATED, renamed="store"))
+
+
+def compose_up_by_habit(it):
+    deploy(it, PLAIN)
+    it.compose_up_by_habit("db")
+
+
+def back_up_cold(it):
+    deploy(it, PLAIN)
+    it.back_up_cold("db", "docker")
+
+
+def release_and_remove(it):
+    home, other = deploy(it, PLAIN)
+    it.power_off(home)
+    it.wait(8)
+    it.release(other, "db")
+    it.remove(other)
+    it.wait(4)
+    assert it.deploy(other, PLAIN)
+    it.wait(8)
+
+
+FAILURES_OF_0_16 = {
+    prune_during_a_stop: "has no data in state",
+    boot_without_the_disk: "has no data in path",
+    lose_the_host_of_a_taken_over_volume: "has no data in anonymous",
+    take_over_after_a_trial: "it lacks",
+    rename: "has no data",
+    compose_up_by_habit: "the second instance is not reported",
+    back_up_cold: "it runs during the backup",
+    release_and_remove: "has old data",
+}
+
+
+def run(habit, release=""):
+    habit(it := UserSequence(Simulated(1, release)))
+    it.finish()
+
+
+@pytest.mark.parametrize("habit", FAILURES_OF_0_16)
+def test_a_service_sees_its_newest_data_or_gary_says_why(habit):
+    run(habit)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("habit", FAILURES_OF_0_16)
+def test_the_oracle_finds_the_faults_of_gary_0_16(habit):
+    with pytest.raises(AssertionError, match=FAILURES_OF_0_16[habit]):
+        run(habit, "0.16.0")
+
+
+def test_a_second_take_over_is_no_replacement_of_data():
+    it = UserSequence(Simulated())
+    for _ in range(2):
+        it.come_from_compose("h2", QUEUE, True)
+        assert not it.cluster.command("h2", "status")["other_problems"]
+        remove(it)
