@@ -289,3 +289,19 @@ def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts:
         assert backup.result().exit_code
     assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
     assert len(home.engine.containers(running=False)) == 1
+
+
+def test_a_stopped_application_is_saved_and_restored_after_its_volumes_were_pruned(hosts, project):
+    everyone = hosts.start_agents(1)
+    everyone[0].engine.import_image(image_archive(), IMAGE)
+    gary, db = everyone[0].agent.gary, service("exec sleep 1000", init=True, volumes=["data:/data", "/anonymous"])
+    deploy(everyone[0], project, f"{project}/repository", {"db": db})
+    run_in(everyone, "db/1", "sh", "-c", "echo 1 > /data/mark; echo 2 > /anonymous/mark")
+    gary("stop", "shop")
+    assert gary("backup", "shop")["left_out"] == []
+    docker = everyone[0].docker
+    hosts.eventually(lambda: not docker("ps", "--all", "--quiet"), READY_WITHIN_S, "the volumes are no longer held")
+    docker("volume", "rm", *docker("volume", "ls", "--quiet").split())
+    assert "is missing" in " ".join(everyone[0].agent.run("backup", "shop").talk.split())
+    gary("restore", "shop")
+    assert run_in(everyone, "db/1", "cat", "/data/mark", "/anonymous/mark").split() == ["1", "2"]

@@ -37,6 +37,8 @@ from simulations.cluster import Cluster
 from simulations.content.backup_repositories import SimulatedRepository
 from simulations.content.host_data import TORN, Contents, written_keys
 from simulations.host import Host
+from tests.simulations.disk_changes import delete
+from tests.simulations.replicated import OFTEN
 from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
 from tests.simulations.test_content import ONE
 from tests.simulations.test_upgrading_gary import change, formats_of
@@ -79,7 +81,7 @@ class Site:
             settled(cluster, spec)
 
     def _started(self, host: Host, request: StartRequest) -> None:
-        found = tuple(run for key in written_keys(request) for run in host.data.contents[key][:-1])
+        found = tuple(run for key in written_keys(request) for run in host.data.contents_for(request, key)[key][:-1])
         self.starts.append((request.labels.slot, found))
 
     @property
@@ -472,3 +474,45 @@ def test_only_an_application_with_backups_needs_the_new_format() -> None:
     assert formats_of(cluster.hosts) == {formats.AUTOMATIC}
     settled(cluster, shop(*app(2).services))
     assert formats_of(cluster.hosts) == {formats.BACKUPS}
+
+
+def change_and_back_up(it: Site, operation: str, **arguments: Any) -> Any:
+    it.cluster.answer(it.member, operation, {"app": "shop", **arguments})
+    it.cluster.run(5.0)
+    *_, result = it.cluster.operator(it.member, wait_s=120.0).command(ops.BACKUP, {"app": "shop"})
+    return result
+
+
+@pytest.mark.parametrize("service", [DUMPING, BARE, replace(DB, replicate=OFTEN)], ids=("dump", "bare", "replicated"))
+def test_the_backup_of_a_stopped_service_has_its_data(service: Service) -> None:
+    it, slot = Site(shop(service)), f"{service.name}/1"
+    home = it.host(slot)
+    result = change_and_back_up(it, "stop")
+    assert [part["slots"] for part in result["parts"]] == [[slot]]
+    assert slot not in str(result["left_out"])
+    assert service is BARE or it.coordinator is home
+    later = Site(None, seed=2, after=it)
+    later.restore(**GIVEN)
+    later.until(lambda: bool(later.starts))
+    assert [run.host for run in later.starts[0][1]] == [home.name]
+
+
+def test_a_backup_without_a_service_that_is_scaled_to_zero_removes_no_older_one() -> None:
+    it = Site(shop(DB, keep=Retention(last=1)))
+    first = it.backup()
+    assert "no old backup was removed" in change_and_back_up(it, "scale", services={"db": 0})["warnings"][0]
+    assert first["id"] in it.ids()
+
+
+@pytest.mark.parametrize("service", [DB, DUMPING], ids=("files", "dump"))
+def test_missing_data_fails_a_backup_and_a_restore_brings_it_back(service: Service) -> None:
+    it = Site(shop(service))
+    it.backup()
+    delete(home := it.host("db/1"), "shop_data")
+    home.data.contents["shop_data"] = ()
+    with pytest.raises(CommandError, match="another, empty directory"):
+        change_and_back_up(it, "stop")
+    assert "gary restore shop" in it.status()["problems"][0]["fix"]
+    it.restore()
+    it.until(lambda: it.status()["state"] == "whole")
+    assert [each["code"] for each in it.status()["other_problems"]] == ["backup_failed"]

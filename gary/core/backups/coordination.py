@@ -10,7 +10,7 @@ from gary import operations as ops
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.checking import check_repository, damage_message, is_check_due
-from gary.core.backups.coverage import left_out
+from gary.core.backups.coverage import left_out, stopped_slots_with_data, unsaved_services
 from gary.core.backups.creation import create_repository
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
@@ -31,11 +31,12 @@ from gary.core.io.backup_requests import (
     Snapshot,
 )
 from gary.core.tasks import Cancelled, Future, TaskFailed
-from gary.identity import NodeId, Slot
+from gary.identity import NodeId, Slot, service_of
 from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
 from gary.spec.codec import part_from_json
 from gary.spec.readers import list_of
 from gary.spec.repositories import Backend
+from gary.spec.stops import started
 from gary.transfer.base import Content, Image, Source
 from gary.transfer.image_identity import variant_of
 
@@ -133,6 +134,8 @@ class BackupRun:
         if state.spec is None or state.spec.backup is None or obstacle(state):
             raise TaskFailed(obstacle(state) or "the application has no backup settings any more")
         names, spec = self._node.cluster.display_name, replace(state.spec, restore=None)
+        # A restore places data only for services that run.
+        spec = started(spec, {service_of(slot) for slot in stopped_slots_with_data(state)})
         shares = slots_by_node(state, self._deployment.view(), names)
         content = await self._save_content(access, saved_contents(spec))
         parts = await self._save_slots(access, shares)
@@ -244,6 +247,9 @@ class BackupRun:
 
     async def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> None:
         if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._backup.keep)):
+            return
+        if unsaved := unsaved_services(self._state):
+            self._warning = f"no old backup was removed, because this one lacks {unsaved[0]}, which is scaled to 0"
             return
         self.job.step = "removing old snapshots"
         try:

@@ -3,10 +3,28 @@
 from __future__ import annotations
 
 from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
-from gary.core.deployments.data.data_places import stored_data
+from gary.core.deployments.data.data_places import stopped_slots, stored_data, where
 from gary.core.deployments.documents.state import State
-from gary.identity import service_of
+from gary.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import BackupMethod, Mode, RuntimeName, sources
+from gary.spec.stops import as_started
+
+
+def stopped_slots_with_data(state: State) -> dict[Slot, NodeId]:
+    """Return the slots that ``gary stop`` has stopped, and the nodes with their data. Backups include them."""
+    services = {name: as_started(state.services[name]) for name in state.stopped_services}
+    return {
+        slot: where(state, slot)[0]
+        for slot in sorted({*stored_data(state), *stopped_slots(state)}, key=slot_order)
+        if (service := services.get(service_of(slot))) and service.mode is Mode.REPLICATED and where(state, slot)
+        if index_of(slot).isdecimal() and int(index_of(slot)) <= service.replicas
+    }
+
+
+def unsaved_services(state: State) -> list[str]:
+    """Return the services that have data and are scaled to 0. Older backups may be the only ones with that data."""
+    names = {service_of(slot) for slot in (*stored_data(state), *stopped_slots(state)) if where(state, slot)}
+    return sorted(name for name in names & state.services.keys() if not as_started(state.services[name]).replicas)
 
 
 def left_out(state: State) -> tuple[str, ...]:
@@ -19,8 +37,11 @@ def left_out(state: State) -> tuple[str, ...]:
             lines += [f"{source} of {name}: the service is global" for source in sources(service)]
         if service.pin is None and service.runtime is RuntimeName.DOCKER:
             lines.append(f"the image {service.image} of {name}: it is not pinned, so each host must find it by name")
+    saved = stopped_slots_with_data(state)
     lines += [
-        f"the data of {slot}: it is scaled down or removed" for slot in stored_data(state) if not state.wants(slot)
+        f"the data of {slot}: it is scaled down or removed"
+        for slot in stored_data(state)
+        if not state.wants(slot) and slot not in saved
     ]
     return tuple(lines)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.data.data_places import data_on, stored_data
 from gary.core.deployments.data.home_nodes import home_of
@@ -47,7 +48,7 @@ def coordinators(state: State) -> list[NodeId]:
 
     Nodes with data come first, so that a directory repository is on the same host as the data.
     """
-    homes = {home_of(state, slot) for slot in stored_data(state) if state.wants(slot)}
+    homes = {home_of(state, slot) for slot in stored_data(state) if state.wants(slot) or _has_no_replicas(state, slot)}
     ranked = rendezvous(state.name, state.holders)
     return sorted(ranked, key=lambda node: (node not in homes, not state.promises_of(node)))
 
@@ -95,6 +96,10 @@ def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str
             raise TaskFailed(f"{slot} was on {names(min(assignment.lost or assignment.places))}, which is down")
         if holder is not None and (home or not state.has_data(slot)):
             found.setdefault(holder.node, []).append(slot)
+    for slot, node in stopped_slots_with_data(state).items():
+        if node not in view.alive:
+            raise TaskFailed(f"the data of {slot} is on {names(node)}, which is down")
+        found.setdefault(node, []).append(slot)
     return dict(sorted(found.items()))
 
 
@@ -129,7 +134,7 @@ def plan_parts(
             is_file=found.is_file,
             owner_offset=found.owner_offset,
         )
-        planned.append(PlannedPart(part, found, reading, stopped, snapshot))
+        planned.append(PlannedPart(part, found, reading, tuple(filter(state.wants, stopped)), snapshot))
     return planned
 
 
@@ -158,9 +163,15 @@ def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) ->
 
 
 def method_of(state: State, slot: Slot) -> BackupMethod:
+    """A stopped service cannot make a dump, so its files are saved."""
     service = state.service(slot)
-    return BackupMethod() if service is None else service.backup
+    return BackupMethod() if service is None or service.name in state.stopped_services else service.backup
+
+
+def _has_no_replicas(state: State, slot: Slot) -> bool:
+    return (service := state.service(slot)) is not None and not service.replicas
 
 
 def _is_replicated(state: State, slot: Slot) -> bool:
-    return state.wants(slot) and state.services[service_of(slot)].mode is Mode.REPLICATED
+    is_saved = state.wants(slot) or slot in stopped_slots_with_data(state)
+    return is_saved and state.services[service_of(slot)].mode is Mode.REPLICATED

@@ -27,7 +27,7 @@ def groups_with(here: BackupNode, deployment: Deployment, slots: Collection[Slot
     return [
         group
         for group in here.replicator.groups(deployment.id).values()
-        if any(slot in slots for slot in group.local.slots) and _has_data(group)
+        if any(slot in slots for slot in group.local.data_slots) and _has_data(group)
     ]
 
 

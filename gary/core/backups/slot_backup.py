@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from gary.core.backups.catalog import BackupName, Role, path_of
+from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
@@ -82,8 +83,8 @@ class SlotBackup:
         state = self._deployment.state
         if state.effective != self._generation:
             return "the application was changed during the backup"
-        promised = {promise.slot for promise in state.promises_of(self._node.node)}
-        lost = [slot for slot in self.slots if slot not in promised and _may_have_data(self._deployment, slot)]
+        local = self._local_slots()
+        lost = [slot for slot in self.slots if slot not in local and _may_have_data(self._deployment, slot)]
         return f"{lost[0]} no longer runs there" if lost else obstacle(state)
 
     def _watch(self, now: float) -> None:
@@ -124,11 +125,11 @@ class SlotBackup:
 
     async def _plan(self) -> list[PlannedPart]:
         here, deployment, planned = self._node, self._deployment, []
-        ordinary = [promise.slot for promise in deployment.state.promises_of(here.node)]
+        ordinary = self._local_slots()
         for group in groups_with(here, deployment, self.slots):
             snapshot = await hold_snapshot(self.job, group, self._holds)
-            planned += await self._find(group.local.slots, snapshot)
-            ordinary = [slot for slot in ordinary if slot not in group.local.slots]
+            planned += await self._find(group.local.data_slots, snapshot)
+            ordinary = [slot for slot in ordinary if slot not in group.local.data_slots]
         if any(_may_have_data(deployment, slot) for slot in self.slots if slot in ordinary):
             planned += await self._find(ordinary, None)
         return planned
@@ -167,8 +168,12 @@ class SlotBackup:
         return list((await tasks.all_of(dict(enumerate(map(tasks.io, requests))))).values())
 
     def _owner(self) -> DataOwner:
-        promises = self._deployment.state.promises_of(self._node.node)
-        return owner_of(self._node, self._deployment, (promise.slot for promise in promises))
+        return owner_of(self._node, self._deployment, self._local_slots())
+
+    def _local_slots(self) -> list[Slot]:
+        state, node = self._deployment.state, self._node.node
+        stopped = (slot for slot, host in stopped_slots_with_data(state).items() if host == node)
+        return list(dict.fromkeys((*(promise.slot for promise in state.promises_of(node)), *stopped)))
 
     async def _save(self, access: Access, planned: Sequence[PlannedPart]) -> None:
         results = await self._read(access, planned, Role.PART)
