@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
@@ -76,12 +77,21 @@ class DurableCopies:
         return order in self._ignored
 
     def still_stored(self, order: IssuedCommand) -> bool:
-        """Whether a host that stored the command's change has lost no data since, and has not been expelled."""
+        """Whether a host with the command's change has lost no data since, and is neither expelled nor forgotten."""
         out = expelled(self._cluster)
         return any(
-            copy.host.storage.losses_count(copy.id) == copy.losses and copy.node not in out
+            copy.host.storage.losses_count(copy.id) == copy.losses
+            and copy.node not in out
+            and not self._is_forgotten(copy)
             for copy in self._copies.get(order, ())
         )
+
+    def _is_forgotten(self, copy: _Copy) -> bool:
+        """Whether the other members have removed the node after a week without contact, and so refuse its changes."""
+        if copy.host.clock_ahead_s < FORGET_AFTER_S:
+            return False
+        states = filter(None, (self._disk_log.on_disk(host, copy.id) for host in self._hosts(copy.id)))
+        return any((member := state.members.get(copy.node)) and member.role is Role.FORGOTTEN for state in states)
 
     def saw_change(self, order: IssuedCommand) -> bool:
         """Whether a disk stored the change that the command asked for, and no disk had it before the command."""

@@ -330,11 +330,15 @@ def known_spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec |
 
 
 def _replicas_max(host: Host, app: str) -> int:
-    """Return the limit for random scaling. Each replica with replicated data is a group, which is slow to simulate."""
+    """Return the limit for random scaling. Each replica with replicated data is a group, which is slow to simulate.
+
+    Each replica with a host port needs a host of its own.
+    """
     assert host.agent is not None
     specs = (d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
-    is_replicated = any(service.replicate for spec in specs if spec for service in spec.services)
-    return GROUPS_MAX if is_replicated else REPLICAS_MAX
+    services = (service for spec in specs if spec for service in spec.services)
+    is_limited = any(service.replicate or any(port.host for port in service.ports) for service in services)
+    return GROUPS_MAX if is_limited else REPLICAS_MAX
 
 
 def _slots_with_mounts(world: FaultContext, app: str, holders: Sequence[Host]) -> list[str]:

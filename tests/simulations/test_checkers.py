@@ -396,6 +396,20 @@ def test_a_command_counts_as_stored_while_one_disk_that_had_it_at_acknowledgemen
     assert not copy_tracker.still_stored(command)
 
 
+@pytest.mark.parametrize("days", [6, 8])
+def test_the_change_of_an_isolated_node_must_survive_until_the_others_forget_that_node(days: int) -> None:
+    cluster, commands, copy_tracker = tracked_cluster()
+    settled(cluster, app(4)).cut(cluster.hosts[0])
+    cluster.run(15.0)
+    command = commands.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    cluster.run(5.0)
+    for host in cluster.hosts:
+        cluster.driver.skip_time(host, days * 86_400.0)
+    cluster.run(65.0)
+    assert command.is_acknowledged
+    assert copy_tracker.still_stored(command) == (days < 7)
+
+
 def test_containers_without_a_document_are_a_violation_unless_every_disk_has_lost_it() -> None:
     cluster = cluster_of(4, 1)
     disk_log = DiskRecords()
