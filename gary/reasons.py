@@ -17,6 +17,8 @@ SCHEDULED: Final = "scheduled"
 """The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
 NOT_COPIED: Final = "finished, but not copied: "
 """The start of the stored reason of a job whose result is only on the home. It must never change either."""
+DATA_MISSING: Final = "needs its data: "
+"""The start of the stored reason of a replica whose volume or directory is gone. It must never change either."""
 NO_LEASE: Final = "fenced: no other voter has renewed the lease"
 """The stored reason of a container that resumes with the next lease. Agents compare it too."""
 STOPPED: Final = "the service was stopped"
@@ -46,6 +48,8 @@ class ReasonCode(StrEnum):
     STOPPED_BY_HAND = "stopped_by_hand"
     EXITED = "exited"
     """The container exited, and that counts as a failure."""
+    DATA_MISSING = "data_missing"
+    """The host no longer has a volume or directory of the replica."""
     NOT_UPDATED = "not_updated"
     """The old container keeps running because the new one cannot start."""
     WAITING_FOR_SLOT = "waiting_for_slot"
@@ -89,6 +93,8 @@ def code_of(reason: str) -> ReasonCode:
         return ReasonCode.EXITED
     if reason.startswith(frozen_text.NOT_UPDATED):
         return ReasonCode.NOT_UPDATED
+    if reason.startswith(DATA_MISSING):
+        return ReasonCode.DATA_MISSING
     if reason.startswith(NOT_COPIED):
         return ReasonCode.NOT_COPIED
     for prefix in (frozen_text.WAITING, frozen_text.UPDATE_WAITING):

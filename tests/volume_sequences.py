@@ -359,7 +359,10 @@ class Sequence:
         running = self.cluster.containers()
         for container in (*self.cluster.started(), *running):
             self._oracle.check(container)
-        self._write(list(filter(self._has_clients, running)) if writes else ())
+        # While a service without a home runs twice, neither container can see what the other one writes.
+        is_doubled = sum(ANONYMOUS in each.marks for each in running) > 1
+        served = (each for each in running if self._has_clients(each) and not (is_doubled and ANONYMOUS in each.marks))
+        self._write(list(served) if writes else ())
 
     def _has_clients(self, container: Container) -> bool:
         """An anonymous volume counts as data once its container has been healthy, because it has no traffic before."""

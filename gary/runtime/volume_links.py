@@ -27,7 +27,7 @@ def closed_target(mark: str) -> str:
     return (
         f"{mark}: Gary replicates this volume, so it can be used only on its home node, while the agent runs there. "
         "To find that node, run 'gary status'. If the application was removed, 'gary export-data' makes this an "
-        "ordinary volume again, and 'gary volumes --remove' deletes its data"
+        "ordinary volume again, and 'gary volumes' lists its data as APP@ID, which --remove deletes"
     )
 
 

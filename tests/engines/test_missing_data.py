@@ -34,6 +34,7 @@ def test_services_wait_for_pruned_and_unmounted_data_until_it_is_back_or_given_u
         missing = [("data_missing", f"the data of shop/{name}/1 is missing") for name in ("db", "files", "queue")]
         hosts.eventually(lambda: problems(host) == missing and hosts.count(), WITHIN_S, "three services wait")
         assert hosts.running()[host.name] == ["idle/1"]
+        assert "is missing" in " ".join(host.agent.run("run", "shop/db", "--", "true").talk.split())
         assert "shop_data" not in host.docker("volume", "ls")
         doctor = host.agent.run("doctor")
         assert doctor.exit_code == 1

@@ -62,6 +62,7 @@ OTHERS = {
     "start shop/absent": 4,
     "join --token none": 2,
     "release shop/web/9": 4,
+    "accept shop/web/9": 4,
     "move shop/web/9": 4,
     "export-data shop": 5,
     "promote shop/web": 4,

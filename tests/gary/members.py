@@ -24,6 +24,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.conditions import Conditions
 from gary.core.host.resources import AvailableResources
 from gary.core.io.effects import Effect, Event, Persist
+from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
@@ -111,7 +112,10 @@ class Member:
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
         self.moves = SimpleNamespace(holds_volumes=lambda id: False)
+        self.questions = SimpleNamespace(ask=lambda *_: None)
+        self.directories = KnownDirectories({}, [].extend)
         self.replicator = SimpleNamespace(
+            live_stores=lambda deployment: (),
             has_unlisted_copy=lambda deployment: False,
             look_soon=lambda id: None,
             is_reclaiming=lambda deployment, slot: False,
@@ -203,6 +207,9 @@ class Member:
 
     def emit(self, effects: Sequence[Effect]) -> None:
         self.unwritten.extend(effect for effect in effects if isinstance(effect, Persist))
+
+    def data_gate(self, deployment: DeploymentId) -> None:
+        """These members have no disk with data."""
 
     def next_number(self) -> int:
         return next(self._numbers)
@@ -329,6 +336,8 @@ class _Networks(_Collaborator):
 class _Engines(_Collaborator):
     ports_in_use = staticmethod(lambda runtime: ())
     exited = staticmethod(lambda deployment: ())
+    starting = staticmethod(lambda deployment: ())
+    other_writers = ()
 
     def containers(self, deployment: DeploymentId) -> Sequence[Container]:
         return self._member.here if self._member.has_engine else ()

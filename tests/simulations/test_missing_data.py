@@ -219,3 +219,18 @@ def test_a_start_without_the_anonymous_volumes_is_a_problem_until_it_is_accepted
     it.cluster.run(10.0)
     assert it.cluster.running() == {"web/1": [it.home.name]}
     assert not it.problems()
+
+
+@pytest.mark.long
+def test_the_anonymous_volumes_from_the_other_side_of_a_partition_are_reported():
+    it = Shop(database(ANONYMOUS), hosts=3)
+    it.cluster.cut(it.home)
+    it.cluster.run(20.0)
+    it.cluster.heal()
+    it.cluster.run(30.0)
+    assert it.cluster.running() == {"web/1": [it.home.name]}
+    assert "also ran there" in it.problems()["data_left_behind"]["cause"]
+    it.do("accept", slot="web/1")
+    it.cluster.restart(it.home)
+    it.cluster.run(10.0)
+    assert not it.problems()

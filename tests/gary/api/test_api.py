@@ -82,6 +82,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "no_way_back": False,
                 "operator": None,
                 "take_over": False,
+                "use_data": None,
             },
         ),
         ("GET", "/v1/deployments/a%20b", None, "status", {"app": "a b", "brief": False}),

@@ -93,6 +93,7 @@ ANSWERS: dict[str, dict[str, object]] = {
         ]
     },
     "release": {"released": "web/1"},
+    "accept": {"slot": "web/1", "node_name": "alpha", "accepted": [{"code": "data_missing", "cause": "it is gone"}]},
     "remove": {"removed": "shop"},
     "join": {"joined": True, "nodes": 3},
     "invite": {
@@ -120,6 +121,7 @@ _COMMANDS = {
     "promises": ["promises", "shop"],
     "endpoints": ["endpoints", "shop"],
     "release": ["release", "shop/web/1"],
+    "accept": ["accept", "shop/web/1", "--empty"],
     "remove": ["remove", "shop"],
     "join": ["join", "10.0.0.1:7946"],
     "invite": ["invite", "--uses", "2"],
@@ -140,6 +142,7 @@ _SHOWN = {
     "promises": ["web/1", "node-b SAYS", "kept", "unknown"],
     "endpoints": ["web", "10.0.0.1:8080", "80/tcp"],
     "release": ["released shop/web/1"],
+    "accept": ["accepted on alpha: it is gone"],
     "remove": ["removed shop"],
     "join": ["the cluster has 3 nodes"],
     "invite": ["gary1.abc"],
@@ -929,7 +932,7 @@ def test_the_help_imports_no_command() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 72
+    assert len(sections) == 73
     without_json = ("agent", "completion", "exec", "run", "cp", "port-forward")
     for section in sections:
         name = section.partition("`")[0]

@@ -183,7 +183,8 @@ def _choose_version(
     if not is_revised(before, mount):
         is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
         hint = "; your changes are not uploaded, because the mount is not ':ro'" if is_changed else ""
-        plan.notes.append(f"{path} keeps the service's current contents at {mount.source}{hint}")
+        place = "in replicated storage" if is_replicated_path(state, mount.source) else f"at {mount.source}"
+        plan.notes.append(f"{path} keeps the service's current contents {place}{hint}")
         return before
     versions = tuple(version for version in (*before.replaces, before.imprint) if version.startswith(FILE))
     if is_replicated_path(state, mount.source):  # What a host has at that path is not the service's file.
@@ -324,7 +325,10 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
     if any(each.name == mount.source for each in plan.locations):
         return  # The choice has its own note.
     if mount.beside in found.former:
-        plan.notes.append(f"{path} reuses the data that an earlier deployment with this name left at {mount.source}")
+        proviso = "" if set(imprints.values()) - {EMPTY} else ", unless that was deleted"
+        plan.notes.append(
+            f"{path} reuses the data that an earlier deployment with this name left at {mount.source}{proviso}"
+        )
         if mount.imprint.startswith(FILE) and own:
             plan.warnings.append(
                 f"{path} on {hosts.named(own)} differs from your copy and is kept; copy yours to the host, or add ':ro'"

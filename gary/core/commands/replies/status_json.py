@@ -26,7 +26,6 @@ from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
 from gary.core.deployments.health.problems import (
     Naming,
-    has_finding,
     is_completed_and_unassigned,
     is_left_over,
     start_advice,
@@ -460,7 +459,11 @@ def missing(
             detail = f"{assignment.holder.reason}; {start_advice(state, slot)}"
         elif assignment.holder is not None:
             detail = assignment.holder.reason or "the replica is failing"
-            if assignment.places and slot not in replicated and not has_finding(state, assignment.holder):
+            if (
+                assignment.places
+                and slot not in replicated
+                and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
+            ):
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
         elif assignment.held and slot in replicated:
             where = ", ".join(map(names, sorted(assignment.places)))

@@ -14,6 +14,7 @@ from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartSt
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
+from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 
@@ -124,6 +125,8 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     A slot becomes failing only after repeated failures or a long restart delay, and healthy again only after its
     container stays up. So a flapping container does not cause a write to the document at each restart.
     """
+    if promise.reason_code is ReasonCode.DATA_MISSING:  # The supervisor gives that reason again while it holds.
+        promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason="")
     if container is not None and container.is_paused:
         # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.
         return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)

@@ -12,7 +12,7 @@ because its group checks the store.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -23,11 +23,11 @@ from gary.core.deployments.data.watched_data import (
     WatchedData,
     keeps_anonymous_data,
     needs,
-    nodes_with_newer_anonymous_data,
+    newer_anonymous_data,
     watched_data,
 )
 from gary.core.deployments.documents.document_sync import Replication
-from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.io.directory_requests import Contents, Directory, InspectDirectories
@@ -35,8 +35,9 @@ from gary.core.io.io_requests import IoRequest
 from gary.core.known_directories import Change, KnownDirectory, compare, key_of, record_of
 from gary.core.tasks import Future
 from gary.data.base import DataKind, DataMount
-from gary.identity import Claim, DeploymentId, Slot
+from gary.identity import DeploymentId, Slot
 from gary.problem_codes import ProblemCode
+from gary.reasons import DATA_MISSING
 from gary.runtime.base import ContainerState
 from gary.spec import RuntimeName, Service
 
@@ -65,11 +66,17 @@ class DataGate:
         self._watched: tuple[State, WatchedData] | None = None
         self._circumstances: object = None
         """The slots, containers and stores at the last evaluation. The gate looks again when they change."""
+        self._promised: list[Slot] = []
         self._looked_at = -math.inf
         self._is_looking = self._is_outdated = False
         self._waiting: list[Future[None]] = []
         self._used_since: dict[DataMount, float] = {}
-        self._claims_without_data: dict[Slot, Claim] = {}
+        self._reported_claims = {
+            (other.node, other.slot): other.claim
+            for own in replication.state.promises_of(here.node)
+            for other in (newer_anonymous_data(replication.state, own) if own.has_anonymous_data else ())
+        }
+        """The promises of other nodes whose anonymous volumes were reported, so that an accepted finding stays so."""
 
     # Passing the gate
 
@@ -78,7 +85,7 @@ class DataGate:
         for mount, seen in self._missing.items():
             if needs(self._replication.state, slot, service, mount):
                 is_certain = not self._is_outdated and seen.contents in (Contents.MISSING, Contents.EMPTY)
-                return MissingContent(_describe_missing(mount, seen), is_failing=is_certain)
+                return MissingContent(DATA_MISSING + _describe_missing(mount, seen), is_failing=is_certain)
         return None
 
     def check(self, services: Services, passed: Callable[[], None], refused: Callable[[str], None]) -> None:
@@ -86,7 +93,7 @@ class DataGate:
 
         def looked(_: None) -> None:
             if lack := next(filter(None, map(self.lack, services, services.values())), None):
-                refused(lack.reason)
+                refused(lack.reason.removeprefix(DATA_MISSING))
             else:
                 passed()
 
@@ -107,14 +114,8 @@ class DataGate:
         for mount, known in self._known_mounts({slot: service}).items():
             self._used_since[mount] = here.clock.now
             self._remember(mount, replace(known, has_data=not known.is_given_up))
-        own = state.promise(here.node, slot)
-        if own is None or self._claims_without_data.get(slot) == own.claim:
-            return
-        if nodes := nodes_with_newer_anonymous_data(state, own):
-            self._claims_without_data[slot] = own.claim
-            hosts = " and ".join(sorted(map(here.cluster.display_name, nodes)))
-            cause = f"the anonymous volumes on {hosts} were not moved to the replica's new host"
-            self._report(slot, ProblemCode.DATA_LEFT_BEHIND, "", cause)
+        if own := state.promise(here.node, slot):
+            self._report_left_behind(newer_anonymous_data(state, own), "were not moved to the replica's new host")
 
     # Changes that an operator has asked for
 
@@ -156,10 +157,15 @@ class DataGate:
             promised = [promise.slot for promise in state.promises_of(here.node)]
             circumstances = mounts, slots, promised, containers, here.replicator.live_stores(self._id)
             if circumstances != self._circumstances:
-                self._circumstances, self._is_outdated = circumstances, True
+                self._is_outdated |= not self._missing or promised != self._promised
+                self._circumstances, self._promised = circumstances, promised
                 self.look()
             elif not self._is_looking:
                 self._look_again(wake_up)
+        for slot in sorted(self._running().keys() & slots) if slots else ():
+            if (own := state.promise(here.node, slot)) and own.has_anonymous_data:
+                rivals = (each for each in newer_anonymous_data(state, own) if each.node in here.cluster.alive)
+                self._report_left_behind(rivals, "have the writes from the time when the replica also ran there")
         self._publish()
 
     def _look_again(self, wake_up: WakeUp) -> None:
@@ -252,6 +258,7 @@ class DataGate:
         elif slot or change is Change.NONE:  # A replacement is reported once a slot needs the data.
             if change is Change.REPLACED:
                 cause = f"{_name(mount)} is another directory than before, and may have other data"
+                cause += "; a container keeps the former one until it restarts" * (mount in self._used_since)
                 self._report(slot, ProblemCode.DATA_REPLACED, mount.name, cause)
             is_new = self._node.clock.now < self._used_since.get(mount, -math.inf) + FIRST_WRITE_S
             self._remember(mount, record_of(state.effective.instance, mount, seen, may_be_written=is_new))
@@ -331,6 +338,12 @@ class DataGate:
             or (not each.name and keeps_anonymous_data(state, node, each.slot))
         }
 
+    def _report_left_behind(self, others: Iterable[Promise], what: str) -> None:
+        for other in (each for each in others if self._reported_claims.get((each.node, each.slot)) != each.claim):
+            self._reported_claims[other.node, other.slot] = other.claim
+            cause = f"the anonymous volumes on {self._node.cluster.display_name(other.node)} {what}"
+            self._report(other.slot, ProblemCode.DATA_LEFT_BEHIND, "", cause)
+
     def _report(self, slot: Slot, code: ProblemCode, name: str, cause: str) -> None:
         self._findings.add(DataFinding(self._node.node, slot, code, name, cause))
         self._node.events.tell("volumes", cause, deployment=self._replication.state.name, slot=slot)
@@ -349,7 +362,8 @@ class DataGate:
     def _publish(self) -> None:
         here, replication = self._node, self._replication
         published = {each for each in replication.state.data_findings if each.node == here.node}
-        findings = self._findings | self._second_instances(published)
+        restoring = missing_files(replication.state, here.node) if self._findings else ()
+        findings = {each for each in self._findings if each.slot not in restoring} | self._second_instances(published)
         if published != findings and replication.state.format >= formats.UNKNOWN_KEYS:
             draft = replication.document.draft()
             draft.record_findings(sorted(findings))

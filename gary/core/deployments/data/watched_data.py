@@ -40,7 +40,7 @@ class WatchedData:
 def watched_data(state: State, node: NodeId) -> WatchedData:
     data, newest = WatchedData(), state.locations.newest() if has_any_data(state) else ()
     versions = (service for spec in state.specs.values() for service in spec.services if service.mounts)
-    written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(service)}
+    written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(state, service)}
     for name in sorted({claim.name for claim in newest}.difference(state.locations.names(written.values()))):
         written |= dict.fromkeys(_data_named(state, name), name)
     promised = [(promise.slot, state.promised(promise)) for promise in state.promises_of(node)]
@@ -68,16 +68,17 @@ def needs(state: State, slot: Slot, service: Service, data: DataMount) -> bool:
         others = (normpath(mount.target) for mount in service.mounts if not is_anonymous(mount))
         return data.slot == slot and data.name not in (*others, *service.exclude_data)
     read = (mount for mount in service.mounts if mount.read_only and mount.payload is None)
-    return any(is_within(_data_of(state, mount).name, data.name) for mount in (*_lasting(service), *read))
+    return any(is_within(_data_of(state, mount).name, data.name) for mount in (*_lasting(state, service), *read))
 
 
-def _lasting(service: Service) -> Iterator[Mount]:
+def _lasting(state: State, service: Service) -> Iterator[Mount]:
     """Yield the written mounts, except those that the file has declared a cache, or lets Docker create at any time.
 
     Storage that all hosts share counts too, because it may not be mounted on this one.
     """
-    is_cache = service.partition is Partition.HEAL and service.replicate is None
-    caches = sources(service) if is_cache else ()
+    current = state.services.get(service.name, service)  # A one-off container has no such settings of its own.
+    is_cache = current.partition is Partition.HEAL and current.replicate is None
+    caches = sources(current) if is_cache else ()
     for mount in written_data(replace(service, same_everywhere=()) if service.same_everywhere else service):
         if source_of(mount) not in caches and CREATE_HOST_PATH not in mount.flags:
             yield mount
@@ -99,15 +100,15 @@ def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
     return is_here or node in where(state, slot)
 
 
-def nodes_with_newer_anonymous_data(state: State, own: Promise) -> list[NodeId]:
-    """Return the nodes on which a starting slot has anonymous volumes that no operator has moved or given up."""
+def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
+    """Return the other nodes' promises with anonymous volumes that ``own`` lacks, unless an operator allowed that."""
     slot, is_moved = own.slot, own.once_healthy and not own.has_anonymous_data
     if is_moved or state.has_data(slot) or slot in unfinished(state) or not keeps_anonymous_data(state, own.node, slot):
         return []
     return [
-        other.node
+        other
         for other in state.by_slot[slot]
         if other.node != own.node and other.has_anonymous_data and not is_abandoned(state, other.node, slot)
         if other.generation.instance in state.instances
-        if not own.has_anonymous_data or (other.claim > own.claim and other.state is not PromiseState.WITHDRAWN)
+        if not own.has_anonymous_data or other.claim > own.claim
     ]

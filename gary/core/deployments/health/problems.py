@@ -247,13 +247,15 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
         match each.code:
             case ProblemCode.DATA_MISSING:
                 title = f"the data of {name} is missing"
+                restore = shell_command("; to go back to the last backup, run: gary restore {}", state.name)
                 fix = (
-                    f"mount or restore it, and {each.slot} starts by itself; to start without it, run: {accept} --empty"
+                    f"mount it or copy it back, and {each.slot} starts by itself{restore if backup_of(state) else ''}; "
+                    f"to start without it, run: {accept} --empty"
                 )
             case ProblemCode.DATA_REPLACED:
                 title, fix = f"the data of {name} was replaced", f"check the data; if it is right, run: {accept}"
             case ProblemCode.DATA_LEFT_BEHIND:
-                title = f"{name} has started without its anonymous volumes"
+                title = f"{name} has left data in anonymous volumes behind"
                 fix = f"copy what you need from there, and give such volumes a name in the file; then run: {accept}"
             case ProblemCode.SECOND_INSTANCE:
                 title, fix = f"{name} runs twice on {names(each.node)}", each.fix
@@ -264,10 +266,9 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
         yield Problem(each.node, each.code, each.cause, fix, title, each.slot)
 
 
-def has_finding(state: State, promise: Promise) -> bool:
-    """Whether a finding of the promise's node already gives its reason, which may be shortened."""
-    causes = (each.cause for each in state.data_findings if each.node == promise.node)
-    return bool(promise.reason) and any(cause.startswith(promise.reason) for cause in causes)
+def _has_finding(state: State, promise: Promise) -> bool:
+    """Whether a finding already says why the replica fails. A document in the first format has none."""
+    return promise.reason_code is ReasonCode.DATA_MISSING and bool(state.data_findings)
 
 
 def _see_status(state: State) -> str:
@@ -298,7 +299,7 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         yield Problem(
             holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
         )
-    elif holder.state is PromiseState.FAILING and not has_finding(state, holder):
+    elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
 
