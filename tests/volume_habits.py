@@ -58,6 +58,8 @@ class UserSequence(Sequence):
         self._remedied: set[tuple[str, str]] = set()
         self._unmounted: set[str] = set()
         self._exported_to: list[str] = []
+        self._left_by_rename: set[str] = set()
+        """The volumes that still belong to the removed application, because the renamed one has not mounted them."""
 
     def restart_agent(self, host: str) -> None:
         with self._step("restart_agent", host):
@@ -67,6 +69,9 @@ class UserSequence(Sequence):
     def prune(self, host: str, remedy: str) -> None:
         with self._step("prune", host, remedy), self._taking(host, remedy):
             self.cluster.prune(host)
+            is_used = any(each.host == host and ANONYMOUS in each.marks for each in self.cluster.containers())
+            if not is_used and ANONYMOUS not in self.cluster.on_disk(host):  # It gets its first mark late.
+                self._taken.setdefault((host, ANONYMOUS), ((), remedy))
 
     def delete(self, host: str, volume: str, remedy: str) -> None:
         with self._step("delete", host, volume, remedy), self._taking(host, remedy):
@@ -111,6 +116,7 @@ class UserSequence(Sequence):
         with self._step("rename", host, file):
             self._forget_anonymous()
             self._generations.clear()
+            self._left_by_rename = set(VOLUMES)
             self._deploy(host, file)
 
     def export_data(self, host: str) -> list[str]:
@@ -178,8 +184,10 @@ class UserSequence(Sequence):
             self._oracle.replaced.add(volume)  # The engine may be creating it again at this moment.
 
     def _observe(self, *, writes: bool = True) -> None:
-        for (_, volume), (marks, remedy) in self._taken.items() if self._is_removed else ():
-            if remedy != "mount" and self._oracle.marks[volume].issubset(marks):
+        self._left_by_rename -= {volume_of(mount) for _, mount in self.file.mounts()}
+        for (_, volume), (marks, remedy) in self._taken.items():
+            is_removed = self._is_removed or volume in self._left_by_rename
+            if is_removed and remedy != "mount" and self._oracle.marks[volume].issubset(marks):
                 self._oracle.give_up(volume)
         super()._observe(writes=writes)
 

@@ -115,3 +115,40 @@ def test_a_second_take_over_is_no_replacement_of_data():
         it.come_from_compose("h2", QUEUE, True)
         assert not it.cluster.command("h2", "status")["other_problems"]
         remove(it)
+
+
+def test_a_release_names_chosen_data_on_which_the_service_has_not_run_yet():
+    it = UserSequence(Simulated(3))
+    home, other = deploy(it, PLAIN)
+    remove(it)
+    it.rename(other, replace(PLAIN, renamed="store"))
+    it.power_off(home)
+    it.wait(8)
+    (left,) = it.cluster.command(other, "release", "db/1")["left"]
+    assert (left["node_name"], left["sources"]) == (home, ["/srv/shop/files", "shop_state"])
+
+
+def test_anonymous_writes_are_reported_if_replication_begins_without_them():
+    it = UserSequence(Simulated(13))
+    file = File("off", {"web": "state", "queue": "anonymous"})
+    it.deploy("h1", file)
+    it.wait(6)
+    it.power_off(home := it.host_of("queue"))
+    it.wait(10)
+    assert it.deploy(min(set(HOSTS) - {home}), replace(file, mode="hold"))
+    it.finish()
+
+
+def test_a_service_that_mounts_its_data_again_returns_to_it():
+    it = UserSequence(Simulated())
+    home, other = deploy(it, PLAIN)
+    deploy(it, File("off", {"db": ""}))
+    it.power_off(home)
+    it.wait(10)
+    it.stop(other)
+    it.wait(2)
+    it.start(other)
+    it.wait(4)
+    it.settle()
+    assert it.host_of("db") != home
+    assert deploy(it, PLAIN)[0] == home

@@ -15,7 +15,7 @@ from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
 from gary.core.deployments.data.data_places import data_names, stopped_slots, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
-from gary.core.deployments.data.home_records import release
+from gary.core.deployments.data.home_records import release, released_with
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
@@ -67,7 +67,7 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
     answer: Json = {
         "released": slot,
         "to": here.cluster.display_name(to) if to else None,
-        "left": _data_left_behind(state, (slot, *sharing)),
+        "left": _data_left_behind(here, state, (slot, *sharing)),
     }
     notes = [f"this also releases the data of {listed(sharing)}, which is shared with {slot}"] if sharing else []
     if notes := notes + _initial_contents_notes(state, slot):
@@ -126,11 +126,15 @@ def _slots_with_same_data(state: State, slot: Slot) -> list[Slot]:
     return [other for other in together if not written.isdisjoint(stored[other].sources)]
 
 
-def _data_left_behind(state: State, slots: Sequence[Slot]) -> list[Json]:
+def _data_left_behind(here: CommandedNode, state: State, slots: Sequence[Slot]) -> list[Json]:
     """Return the volumes and paths that the first of ``slots`` with data leaves behind, and the host that has them."""
     home = next(filter(None, map(stored_data(state).get, slots)), None)
-    if home is None:
-        return []
+    if home is None:  # The slot has not run yet, and a deploy may have given it existing data.
+        names: dict[NodeId, list[str]] = {}
+        for claim in released_with(state, slots[0]):
+            names.setdefault(claim.node, []).append(claim.name)
+        name_of = here.cluster.display_name
+        return [{"node": node, "node_name": name_of(node), "sources": names[node]} for node in sorted(names) if node]
     return [{"node": home.node, "node_name": home.host, "sources": data_names(state, home.slot, home.sources)}]
 
 

@@ -105,17 +105,23 @@ def give_way(state: State, draft: Draft, node: NodeId, slot: Slot) -> bool:
     return home is not None
 
 
+def released_with(state: State, slot: Slot) -> list[Location]:
+    """Return the data that a release of ``slot`` gives up: all that it mounts, unless only others write to it."""
+    if (service := state.service(slot)) is None:
+        return []
+    locations, written = state.locations, state.locations.names(specs.sources(service))
+    return [c for c in locations.used_by(slot, service) if c.name in written or not locations.is_written(c.name)]
+
+
 def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymous_on: NodeId = "") -> None:
     """Record that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given.
 
     ``anonymous_on``: a node that has anonymous volumes of the slot, which the document may not show yet.
     """
     assert state.effective is not None
-    service, locations = state.service(slot), state.locations
-    written = locations.names(specs.sources(service)) if service else ()
-    for claim in locations.used_by(slot, service) if service else ():
-        belongs_to_another_service = claim.name not in written and locations.is_written(claim.name)
-        for name in () if belongs_to_another_service else locations.names((claim.name,)):
+    locations = state.locations
+    for claim in released_with(state, slot):
+        for name in locations.names((claim.name,)):
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
             draft.locate(Location(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]

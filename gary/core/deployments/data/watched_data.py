@@ -16,8 +16,8 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.data.base import DataKind, DataMount
-from gary.identity import NodeId, Slot
-from gary.spec import Mount, Partition, Service, caches, sources
+from gary.identity import NodeId, Slot, service_of
+from gary.spec import Mount, Partition, Service, caches, has_home, sources
 from gary.spec.host_data import is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
 
@@ -103,7 +103,7 @@ def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
 def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
     """Return the other nodes' promises with anonymous volumes that ``own`` lacks, unless an operator allowed that."""
     slot, is_moved = own.slot, own.once_healthy and not own.has_anonymous_data
-    if is_moved or state.has_data(slot) or slot in unfinished(state) or not keeps_anonymous_data(state, own.node, slot):
+    if is_moved or slot in unfinished(state) or not keeps_anonymous_data(state, own.node, slot):
         return []
     return [
         other
@@ -111,4 +111,11 @@ def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
         if other.node != own.node and other.has_anonymous_data and not is_abandoned(state, other.node, slot)
         if other.generation.instance in state.instances
         if not own.has_anonymous_data or other.claim > own.claim
+        if not state.has_data(slot) or (own.has_anonymous_data and _ran_without_home(state, other))
     ]
+
+
+def _ran_without_home(state: State, promise: Promise) -> bool:
+    spec = state.specs.get(promise.generation)
+    service = spec.service(service_of(promise.slot)) if spec else None
+    return service is not None and not has_home(service) and promise.slot not in state.adopted

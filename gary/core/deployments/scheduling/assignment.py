@@ -253,9 +253,11 @@ def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdra
 def _other_node_with_volumes(state: State, own: Promise) -> NodeId:
     """Return the other node that has all the data that the slot's current version mounts; empty if there is none."""
     nodes = volume_nodes(state, own.slot)
-    if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in stored_data(state)):
+    if len(nodes) != 1 or own.node in nodes:
         return ""
-    return min(nodes)
+    # The home record decides between copies. An old version that writes nothing has no copy.
+    has_record = state.has_data(own.slot) and own.slot in stored_data(state)
+    return "" if has_record and (state.is_current(own) or writes_data(state, own)) else min(nodes)
 
 
 def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
