@@ -6,7 +6,6 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import Role, State
-from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
@@ -17,6 +16,8 @@ from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.operator_commands import IssuedCommand
+
+_WEEK_S = 7 * 24 * 3600
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,7 @@ class DurableCopies:
 
     def _is_forgotten(self, copy: _Copy) -> bool:
         """Whether the other members have removed the node after a week without contact, and so refuse its changes."""
-        if copy.host.clock_ahead_s < FORGET_AFTER_S:
+        if copy.host.clock_ahead_s < _WEEK_S:
             return False
         states = filter(None, (self._disk_log.on_disk(host, copy.id) for host in self._hosts(copy.id)))
         return any((member := state.members.get(copy.node)) and member.role is Role.FORGOTTEN for state in states)

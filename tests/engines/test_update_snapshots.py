@@ -26,7 +26,7 @@ def test_the_failure_of_a_rollback_names_the_restore_that_brings_the_service_bac
             "image": IMAGE,
             "command": ["sh", "-c", script],
             "volumes": ["data:/data"],
-            "deploy": {"update_config": {"failure_action": "rollback"}},
+            "deploy": {"update_config": {"failure_action": "rollback", "monitor": "4s"}},
             "x-gary": {"replicate": {"history": "1k"}},
         }
         return str(hosts.write({"name": "shop", "services": {"cache": service}, "volumes": {"data": {}}}))
