@@ -16,7 +16,7 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.data.base import DataKind, DataMount
-from gary.identity import NodeId, Slot, service_of
+from gary.identity import NodeId, Slot, is_one_off_name, service_of
 from gary.spec import Mount, Partition, Service, caches, has_home, sources
 from gary.spec.host_data import is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
@@ -76,8 +76,10 @@ def _lasting(state: State, service: Service) -> Iterator[Mount]:
 
     Storage that all hosts share counts too, because it may not be mounted on this one.
     """
-    current = state.services.get(service.name, service)  # A one-off container has no such settings of its own.
-    is_cache = current.partition is Partition.HEAL and current.replicate is None
+    current = state.services.get(service.name, service)
+    # Every one-off container has ``heal``, which says nothing about the data that it mounts.
+    is_one_off = service.name not in state.services and is_one_off_name(service.name)
+    is_cache = current.partition is Partition.HEAL and current.replicate is None and not is_one_off
     caches = sources(current) if is_cache else ()
     for mount in written_data(replace(service, same_everywhere=()) if service.same_everywhere else service):
         if source_of(mount) not in caches and CREATE_HOST_PATH not in mount.flags:
