@@ -12,11 +12,10 @@ because its group checks the store.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from gary import formats
 from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.data.restores import missing_files
 from gary.core.deployments.data.watched_data import (
@@ -39,7 +38,7 @@ from gary.identity import DeploymentId, Slot
 from gary.problem_codes import ProblemCode
 from gary.reasons import DATA_MISSING
 from gary.runtime.base import ContainerState
-from gary.spec import RuntimeName, Service
+from gary.spec import Service
 
 LOOK_AGAIN_S: Final = 50.0
 """A little less than the time between two periodic evaluations, so that the gate needs no timer of its own."""
@@ -77,6 +76,10 @@ class DataGate:
             for other in (newer_anonymous_data(replication.state, own) if own.has_anonymous_data else ())
         }
         """The promises of other nodes whose anonymous volumes were reported, so that an accepted finding stays so."""
+
+    @property
+    def findings(self) -> Set[DataFinding]:
+        return self._findings
 
     # Passing the gate
 
@@ -166,7 +169,6 @@ class DataGate:
             if (own := state.promise(here.node, slot)) and own.has_anonymous_data:
                 rivals = (each for each in newer_anonymous_data(state, own) if each.node in here.cluster.alive)
                 self._report_left_behind(rivals, "have the writes from the time when the replica also ran there")
-        self._publish()
 
     def _look_again(self, wake_up: WakeUp) -> None:
         state, known = self._replication.state, self._node.directories.of(self._id)
@@ -348,26 +350,6 @@ class DataGate:
         self._findings.add(DataFinding(self._node.node, slot, code, name, cause))
         self._node.events.tell("volumes", cause, deployment=self._replication.state.name, slot=slot)
         self._node.evaluate(self._id)
-
-    def _second_instances(self, published: set[DataFinding]) -> set[DataFinding]:
-        here, others = self._node, self._node.engines.other_writers
-        if others is None or here.engines.away_since(RuntimeName.DOCKER) is not None:
-            return {each for each in published if each.is_about_instance}
-        if not others:
-            return set()
-        from gary.core.deployments.containers.second_instances import second_instances
-
-        return second_instances(self._replication.state, here.node, here.engines.containers(self._id), others)
-
-    def _publish(self) -> None:
-        here, replication = self._node, self._replication
-        published = {each for each in replication.state.data_findings if each.node == here.node}
-        restoring = missing_files(replication.state, here.node) if self._findings else ()
-        findings = {each for each in self._findings if each.slot not in restoring} | self._second_instances(published)
-        if published != findings and replication.state.format >= formats.UNKNOWN_KEYS:
-            draft = replication.document.draft()
-            draft.record_findings(sorted(findings))
-            replication.write(draft, here.clock.now)
 
 
 def _name(mount: DataMount) -> str:

@@ -1,0 +1,43 @@
+"""Tell the other members what this node has found wrong with a deployment's data on its host."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from gary import formats
+from gary.core.deployments.data.data_findings import DataFinding
+from gary.core.deployments.data.restores import missing_files
+from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.node_interface import MemberNode
+from gary.identity import DeploymentId
+from gary.spec import RuntimeName
+
+
+def publish_findings(
+    id: DeploymentId, here: MemberNode, replication: Replication, of_gate: Collection[DataFinding]
+) -> None:
+    """Write this node's findings to the document, if they have changed. Compose still has the data of a take-over."""
+    state = replication.state
+    if state.take_over or state.format < formats.UNKNOWN_KEYS:
+        return
+    published = {each for each in state.data_findings if each.node == here.node}
+    restoring = missing_files(state, here.node) if of_gate else ()
+    findings = {each for each in of_gate if each.slot not in restoring} | _second_instances(id, here, state, published)
+    if published != findings:
+        draft = replication.document.draft()
+        draft.record_findings(sorted(findings))
+        replication.write(draft, here.clock.now)
+
+
+def _second_instances(
+    id: DeploymentId, here: MemberNode, state: State, published: set[DataFinding]
+) -> set[DataFinding]:
+    others = here.engines.other_writers
+    if others is None or here.engines.away_since(RuntimeName.DOCKER) is not None:
+        return {each for each in published if each.is_about_instance}
+    if not others:
+        return set()
+    from gary.core.deployments.containers.second_instances import second_instances
+
+    return second_instances(state, here.node, here.engines.containers(id), others)
