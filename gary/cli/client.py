@@ -6,6 +6,7 @@ It uses only the standard library, so that commands start fast.
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 import os
 import re
@@ -21,6 +22,7 @@ from gary import operations as ops
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.http_response import HttpResponse
 from gary.cli.key_file import load_key
+from gary.cli.socket_reader import SocketReader
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
@@ -192,7 +194,6 @@ class UnixConnection:
         self._path = path
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.settimeout(timeout_s)
-        self._reader = self._socket.makefile("rb")
         self._is_connected = False
 
     def connect(self) -> None:
@@ -209,11 +210,9 @@ class UnixConnection:
 
     def getresponse(self) -> HttpResponse:
         """Wait for the response. Closing it closes the connection."""
-        self._socket.close()  # The reader keeps the file descriptor open.
-        return HttpResponse(self._reader)
+        return HttpResponse(io.BufferedReader(SocketReader(self._socket)))
 
     def close(self) -> None:
-        self._reader.close()
         self._socket.close()
 
 
