@@ -9,6 +9,7 @@ import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass
 from enum import Enum, auto
+from pathlib import PurePosixPath
 
 from gary.core.io.directory_requests import Contents, Directory
 from gary.core.stored.stored_records import put_directories, read_directories
@@ -55,9 +56,15 @@ def compare(known: KnownDirectory, seen: Directory, *, was_removed: bool) -> Cha
     if not known.has_data or (is_same and seen.contents is not Contents.MISSING):
         return Change.NONE
     is_deliberate = was_removed and _hash(seen.disk) == known.disk_hash  # An unmounted disk still has the data.
-    if seen.contents is Contents.FILLED:
+    if seen.contents is Contents.FILLED and not _is_unmounted(known, seen):
         return Change.NONE if is_deliberate else Change.REPLACED
     return Change.DELETED if is_deliberate else Change.MISSING
+
+
+def _is_unmounted(known: KnownDirectory, seen: Directory) -> bool:
+    """Whether the former mount point is an ordinary directory now. Its files may be a newly initialized database."""
+    path, disk = PurePosixPath(seen.path), PurePosixPath(seen.disk)
+    return any(disk in each.parents and _hash(str(each)) == known.disk_hash for each in (path, *path.parents))
 
 
 def record_of(instance: str, mount: DataMount, seen: Directory, *, may_be_written: bool) -> KnownDirectory:

@@ -25,6 +25,7 @@ def read_directory(path: str, awaited: str | None = None) -> Directory | None:
 
     ``awaited``: the identity of the directory that has been missing there, if any.
     """
+    path = os.path.realpath(path)
     disk, file_system = mount_around(path)
     try:
         found = Path(path).stat()

@@ -2,9 +2,11 @@
 
 import pytest
 
+from gary.core.io.effects import CreateContainer, StartContainer
 from gary.errors import CommandError
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.spec.host_data import EMPTY
+from simulations.checkers.base import Checker
 from tests.simulations.disk_changes import delete, unmount
 from tests.simulations.replicated import OFTEN
 from tests.simulations.support import app, asked, cluster_of, growth, long, replace_with_release, settled
@@ -94,6 +96,37 @@ def test_a_service_starts_by_itself_when_its_disk_is_mounted_after_the_boot():
     mount()
     assert it.serves()
     assert not it.problems()
+
+
+@pytest.mark.long
+def test_files_in_the_mount_point_of_a_missing_disk_are_used_only_if_the_operator_chooses_them():
+    it = Shop(database(PATH))
+    files = it.home.data.contents[it.key]
+    it.do("stop")
+    unmount(it.home, it.key)
+    it.home.data.contents[it.key] = files
+    it.do("start")
+    assert it.waits()
+    assert it.problems()["data_missing"]["fix"].endswith("gary accept shop/web/1")
+    it.do("accept", slot="web/1")
+    assert it.serves()
+    assert not it.problems()
+
+
+@pytest.mark.long
+def test_a_prune_just_before_the_container_is_created_is_noticed():
+    it = Shop()
+    it.do("stop")
+
+    class Prune(Checker):
+        watches = (CreateContainer, StartContainer)
+
+        def performs(self, cluster, host, effect):
+            delete(host, it.key)
+
+    it.cluster.watch(Prune())
+    it.do("start")
+    assert it.waits()
 
 
 @pytest.mark.long

@@ -39,7 +39,8 @@ async def accept_findings(here: CommandedNode, command: Command, deployment: Dep
     await gate.look()  # The data may be back, or may have gone since the operator read the status.
     services = services_of(deployment.state, [slot])
     accepted = gate.findings_about(services)
-    missing = [each.cause for each in accepted if each.code == ProblemCode.DATA_MISSING]
+    gone = (each for each in accepted if each.code == ProblemCode.DATA_MISSING)
+    missing = [each.cause for each in gone if not gate.has_other_files(each.name)]
     if missing and not command.has_flag("empty"):
         hint = "bring the data back, or add --empty to start the replica without it"
         raise CommandError(ErrorCode.REFUSED, f"cannot accept the data of {slot}: {listed(missing)}", hint)

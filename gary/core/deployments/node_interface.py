@@ -160,6 +160,9 @@ class DiskCheck(Protocol):
     def lack(self, slot: Slot, service: Service) -> MissingContent | None:
         """Return the data that the last look has not found for a container, if any."""
 
+    def has_volumes(self, slot: Slot, service: Service) -> bool:
+        """Whether a container needs volumes of the engine that have had data."""
+
 
 class BackupRunner(Protocol):
     """Performs this node's steps of backups and restores."""

@@ -31,7 +31,7 @@ class Contents(Enum):
 class Directory:
     """What a host has for a data mount.
 
-    - ``path``: where it is, or would be. ``disk``: the mount point of the file system there.
+    - ``path``: where it is, or would be, without links. ``disk``: the mount point of the file system there.
     - ``identity``: tells it from any other directory, also after a reboot. It is empty if the agent cannot read it.
     - ``volume``: the engine's name of an anonymous volume.
     """

@@ -12,7 +12,7 @@ from gary.storage.memory import MemoryStorage
 
 MOUNT = DataMount(DataKind.PATH, "/mnt/shop/db", "")
 BEFORE = Directory(Contents.FILLED, MOUNT.name, "/mnt/shop", "1")
-disks = st.sampled_from(("/", BEFORE.disk))
+disks = st.sampled_from(("/", BEFORE.disk, MOUNT.name))
 present = st.builds(
     Directory, st.sampled_from((Contents.EMPTY, Contents.FILLED)), st.just(MOUNT.name), disks, st.sampled_from("12")
 )
@@ -22,7 +22,7 @@ directories = present | st.builds(Directory, st.just(Contents.MISSING), st.just(
 @given(directories, st.booleans())
 def test_a_service_waits_exactly_if_its_files_are_gone_and_nobody_meant_that(seen, was_removed):
     change = compare(record_of("a", MOUNT, BEFORE, may_be_written=False), seen, was_removed=was_removed)
-    is_gone = seen.contents is not Contents.FILLED and seen.identity != BEFORE.identity
+    is_gone = (seen.contents is not Contents.FILLED or seen.disk == "/") and seen.identity != BEFORE.identity
     assert (change is Change.MISSING) == (is_gone and not (was_removed and seen.disk == BEFORE.disk))
     assert was_removed or (change is Change.NONE) == (seen.identity == BEFORE.identity)
 

@@ -703,11 +703,18 @@ class SlotSupervisor:
                 # After a disk failure, this node must first learn whether another one has done the run.
                 may_run = is_on_disk and not self._node.conditions.is_failing(HostFault.STATE_UNWRITABLE)
                 self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=may_run)
+            elif isinstance(operation, Start) and not containers.get(operation.slot) and self._has_volumes(operation):
+                # A prune spares the volumes of a created container, so the look before its start stays true.
+                self._operations.create(state, operation, is_first=False)
             elif isinstance(operation, Stop) and self.freezer.must_kill(state, operation.container):
                 self._operations.perform(state, replace(operation, has_grace=False))
             else:
                 self._operations.perform(state, operation)
         self._updater.operate(state, wanted, containers, being_read, now)
+
+    def _has_volumes(self, start: Start) -> bool:
+        gate = self._node.data_gate(self._id)
+        return gate is not None and gate.has_volumes(start.slot, start.service)
 
     def _prepare_for_take_over(self, state: State, start: Start, containers: Containers) -> None:
         """Create the slot's container while Compose still serves, so that only its start is left."""
@@ -792,7 +799,9 @@ class SlotSupervisor:
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
         """Record the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
         if is_one_off(slot) or self._operations.created(slot, error):
-            self.operated(state, slot, error, now)
+            gate, service = self._node.data_gate(self._id), state.service(slot)
+            awaits_data = not is_one_off(slot) and gate and service and gate.lack(slot, service)
+            self.operated(state, slot, "" if awaits_data else error, now)  # Waiting must not use up its restarts.
         else:
             self._updater.created(state, slot, error, now)
 

@@ -15,6 +15,7 @@ class DataFinding:
     """``code`` is a ``ProblemCode``. ``name``: that of the ``DataMount``, or empty for all anonymous volumes.
 
     A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
+    Any other ``fix`` replaces the usual one for its code.
     """
 
     node: NodeId

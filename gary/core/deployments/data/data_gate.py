@@ -38,6 +38,7 @@ from gary.identity import DeploymentId, Slot
 from gary.problem_codes import ProblemCode
 from gary.reasons import DATA_MISSING
 from gary.runtime.base import ContainerState
+from gary.shell_commands import shell_command
 from gary.spec import Service
 
 LOOK_AGAIN_S: Final = 50.0
@@ -87,9 +88,14 @@ class DataGate:
         """Return the data that the last look has not found for a container, if any."""
         for mount, seen in self._missing.items():
             if needs(self._replication.state, slot, service, mount):
-                is_certain = not self._is_outdated and seen.contents in (Contents.MISSING, Contents.EMPTY)
+                is_certain = not self._is_outdated and seen.contents not in (Contents.CHANGING, Contents.SILENT)
                 return MissingContent(DATA_MISSING + _describe_missing(mount, seen), is_failing=is_certain)
         return None
+
+    def has_volumes(self, slot: Slot, service: Service) -> bool:
+        """Whether a container needs volumes of the engine that have had data."""
+        known = self._known_mounts({slot: service}).items()
+        return any(each.has_data and mount.kind is not DataKind.PATH for mount, each in known)
 
     def check(self, services: Services, passed: Callable[[], None], refused: Callable[[str], None]) -> None:
         """Look at the disk now, and call ``passed`` if the slots have all the data that this host had for them."""
@@ -126,6 +132,10 @@ class DataGate:
         """Return the findings about the data that these slots use, whichever slot each one names."""
         names = {mount.name for mount in self._known_mounts(services) if not mount.slot}
         return sorted(each for each in self._findings if each.slot in services or each.name in names)
+
+    def has_other_files(self, name: str) -> bool:
+        """Whether the missing data of this name has left files in its place, on which a service could start."""
+        return any(mount.name == name and seen.contents is Contents.FILLED for mount, seen in self._missing.items())
 
     def accept(self, services: Services) -> None:
         """End the findings about these slots, which then start without the missing data."""
@@ -240,7 +250,7 @@ class DataGate:
             else:
                 self._remember(mount, None)
         self._findings = {each for each in self._findings if each.code != ProblemCode.DATA_MISSING} | {
-            DataFinding(self._node.node, slot, ProblemCode.DATA_MISSING, mount.name, _describe_missing(mount, seen))
+            self._missing_finding(slot, mount, seen)
             for mount, seen in self._missing.items()
             if (slot := self._user_of(mount))
         }
@@ -340,6 +350,12 @@ class DataGate:
             or (not each.name and keeps_anonymous_data(state, node, each.slot))
         }
 
+    def _missing_finding(self, slot: Slot, mount: DataMount, seen: Directory) -> DataFinding:
+        accept = shell_command("gary accept {}/{}", self._replication.state.name, slot)
+        choice = f"mount it, and {slot} starts by itself; to use the other files instead, run: {accept}"
+        cause, fix = _describe_missing(mount, seen), choice if seen.contents is Contents.FILLED else ""
+        return DataFinding(self._node.node, slot, ProblemCode.DATA_MISSING, mount.name, cause, fix)
+
     def _report_left_behind(self, others: Iterable[Promise], what: str) -> None:
         for other in (each for each in others if self._reported_claims.get((each.node, each.slot)) != each.claim):
             self._reported_claims[other.node, other.slot] = other.claim
@@ -347,6 +363,8 @@ class DataGate:
             self._report(other.slot, ProblemCode.DATA_LEFT_BEHIND, "", cause)
 
     def _report(self, slot: Slot, code: ProblemCode, name: str, cause: str) -> None:
+        if name:  # The data may have belonged to another slot at its last replacement.
+            self._findings -= {each for each in self._findings if (each.code, each.cause) == (code, cause)}
         self._findings.add(DataFinding(self._node.node, slot, code, name, cause))
         self._node.events.tell("volumes", cause, deployment=self._replication.state.name, slot=slot)
         self._node.evaluate(self._id)
@@ -363,6 +381,8 @@ def _describe_missing(mount: DataMount, seen: Directory) -> str:
             return f"the file system of {_name(mount)} does not answer"
         case Contents.CHANGING:
             return f"{_name(mount)} was missing, and is still being written"
+        case Contents.FILLED:
+            return f"the disk of {_name(mount)} is not mounted, and other files are in its place{where}"
         case Contents.EMPTY:
             return f"{_name(mount)} had data, and is now another, empty directory{where}"
     return f"{_name(mount)} had data, and is missing{where}"

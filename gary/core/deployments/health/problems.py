@@ -263,7 +263,7 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                 title, fix = f"{name} may be running twice on {names(each.node)}", each.fix
             case _:
                 continue  # A later version has found it.
-        yield Problem(each.node, each.code, each.cause, fix, title, each.slot)
+        yield Problem(each.node, each.code, each.cause, each.fix or fix, title, each.slot)
 
 
 def _has_finding(state: State, promise: Promise) -> bool:
