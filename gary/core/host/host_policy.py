@@ -19,6 +19,9 @@ from gary.spec.host_data import is_application_path, is_within
 
 ALL = "all"
 """In ``Policy.declines``: every kind of access, including the kinds that only a later Gary knows."""
+SERVICES = "services"
+"""In ``Policy.declines``: every service, whatever access it needs. ``ALL`` does not include this."""
+ONLY_VOTES = "the node only votes"
 
 _HOST_CAPABILITIES = frozenset({"ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH"})
 """Linux capabilities that let a container escape its own file system."""
@@ -72,7 +75,7 @@ class HostUse:
 class Policy:
     """The kinds of host access that a node denies to containers.
 
-    - ``declines``: ``ALL``, values of ``Access``, or values from a newer Gary.
+    - ``declines``: ``ALL``, ``SERVICES``, values of ``Access``, or values from a newer Gary.
     - ``bind_dirs``: directories in which bind mounts are still allowed.
     - ``sockets``: the paths of the engine's sockets, if access to them is denied.
     - ``allowed_resources``: foreign resources and floating addresses that are still allowed, each as ``TYPE:NAME``.
@@ -93,6 +96,8 @@ class Policy:
         """Return why the policy forbids a service that needs the host access ``use``, or None if it is allowed."""
         if not self.declines:
             return None
+        if SERVICES in self.declines:
+            return ONLY_VOTES
         if is_process:
             return f"the node declines {self.declines[0]} (a service that runs as a plain process has full host access)"
         for access, cause in self.needs(use):
@@ -124,6 +129,10 @@ def declined_kinds(given: Collection[str]) -> tuple[str, ...]:
     ``ALL`` is followed by every kind that this version knows, because agents before 0.14 do not know ``ALL``.
     """
     return tuple(sorted({*given, *(access.value for access in Access if ALL in given)}))
+
+
+VOTE_ONLY = Policy(declined_kinds([ALL, SERVICES]))
+"""The policy of a node that only votes. It also has no runtime, so Gary 0.16 and earlier give it no replica either."""
 
 
 def host_use(service: Service) -> HostUse:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gary.core.host.capabilities import Capabilities
-from gary.core.host.host_policy import HostUse, Policy
+from gary.core.host.host_policy import SERVICES, HostUse, Policy
 from gary.identity import NodeId
 from gary.spec import Constraint, RuntimeName
 
@@ -62,6 +62,11 @@ class AvailableResources:
     def zone(self) -> str:
         """The node's failure domain, from its ``zone`` label. All nodes without the label form one zone."""
         return self.labels.get(ZONE, "")
+
+    @property
+    def only_votes(self) -> bool:
+        """Whether the node runs no replicas and keeps no copies. It stores documents, and votes in failovers."""
+        return SERVICES in self.policy.declines
 
     def attribute(self, name: str) -> str:
         """Return the node attribute that a placement constraint or preference calls ``name``; empty if unset."""
