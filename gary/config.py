@@ -143,6 +143,7 @@ class AgentConfig:
     - ``disk_free_mb``: the space that stored images must leave free on the state directory's disk.
     - ``replication_dir``: the directory for replicated data. On btrfs, Gary then uses no image files. None means image
       files in the state directory.
+    - ``vote_only``: the node runs no replicas and keeps no copies, whatever ``runtimes`` and ``declines`` say.
     """
 
     state_dir: Path
@@ -177,6 +178,12 @@ class AgentConfig:
     allowed_resources: tuple[str, ...] = ()
     replication_dir: Path | None = None
     key_socket_group: int | None = None
+    vote_only: bool = False
+
+    @property
+    def runtime_names(self) -> tuple[str, ...]:
+        """Return the runtimes that the agent loads."""
+        return () if self.vote_only else self.runtimes or ("docker", "process")
 
     @property
     def control(self) -> ControlSocket:
@@ -623,6 +630,7 @@ _SETTINGS = (
     _Setting("transport", "--transport", _node_name),
     _Setting("profile", "--profile", _choice(*PROFILES)),
     _Setting("containers_max", "--containers-max", _count),
+    _Setting("vote_only", "--vote-only", _flag),
     _Setting("declines", "--decline", _each(_choice("all", *DECLINABLE))),
     _Setting("bind_dirs", "--bind-dir", _each(_absolute)),
     _Setting("allowed_resources", "--allow-resource", _each(_resource)),

@@ -207,7 +207,7 @@ class Cluster:
             vouches=host.vouches,
             speaks=host.speaks,
             policy=host.policy,
-            tunnel_port=0 if self.wire is None or host.lacks_network else TUNNEL_PORT,
+            tunnel_port=0 if self.wire is None or host.lacks_network or host.only_votes else TUNNEL_PORT,
             subnets=host.subnets,
         )
         wall_s = host.wall_offset_s + self.clock.now
@@ -241,7 +241,7 @@ class Cluster:
             settings=settings,
             boot=identity,
             stored=replace(host.storage.load(), set_aside=stored.set_aside),
-            runtimes=("docker",),
+            runtimes=() if host.only_votes else ("docker",),
             address=host.address,
             swim_config=self._swim,
             rng=rng,

@@ -626,7 +626,7 @@ class Driver:
     def _schedule_listing(self, host: Host, life: int, delay_s: float) -> None:
         """Schedule a listing of the engine's containers. Changes close together share one listing, as in the daemon."""
         at = self._clock.now + delay_s
-        if host.agent is None or (host.look_at is not None and host.look_at <= at):
+        if host.agent is None or host.only_votes or (host.look_at is not None and host.look_at <= at):
             return
         host.look_at = at
         self._clock.after(delay_s, self._list_containers, host, life, at)

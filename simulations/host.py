@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
-from gary.core.host.host_policy import Policy
+from gary.core.host.host_policy import VOTE_ONLY, Policy
 from gary.core.io.data_requests import GroupNames
 from gary.core.io.effects import Reply
 from gary.host_faults import HostFault
@@ -155,6 +155,10 @@ class Host:
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()
+
+    @property
+    def only_votes(self) -> bool:
+        return self.policy is VOTE_ONLY
 
     @property
     def wall_offset_s(self) -> float:

@@ -14,7 +14,7 @@ from gary.core.deployments.scheduling.placement import objection, requirement, s
 from gary.core.host.capabilities import Capabilities, capabilities_of
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
-from gary.core.host.host_policy import Policy
+from gary.core.host.host_policy import SERVICES, Policy
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile, encode_profile
 from gary.core.reservations import HeldDeployment, Reservations
@@ -93,6 +93,7 @@ class Advertising:
         host_epoch: int = 0,
     ) -> None:
         self.name = settings.name
+        self.only_votes = SERVICES in settings.policy.declines
         self.conditions = conditions
         self.host_epoch = host_epoch
         self.is_drained = False

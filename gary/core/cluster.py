@@ -94,6 +94,7 @@ class Cluster:
         """The peers known before this agent restarted. They count as having become unreachable together."""
         self._profiles: Layered[NodeId, Profile] = Layered()
         self._draining: frozenset[NodeId] = frozenset()
+        self._vote_only: frozenset[NodeId] = frozenset()
         self._unnamed: set[NodeId] = set()
         self._owners: dict[DeploymentId, set[NodeId]] = {}
         self._older: frozenset[NodeId] = frozenset()
@@ -161,6 +162,8 @@ class Cluster:
         self._update_owners(node, () if before is None else before.keeps, profile.keeps)
         if profile.room.accepting is (node in self._draining):
             self._draining ^= {node}
+        if profile.room.only_votes is not (node in self._vote_only):
+            self._vote_only ^= {node}
         if (profile.reads < formats.READS) is not (node in self._older):
             self._older ^= {node}
         if node in self._unnamed:
@@ -252,6 +255,7 @@ class Cluster:
         self.update_conditions(node, None)
         self._update_owners(node, () if profile is None else profile.keeps, ())
         self._draining -= {node}
+        self._vote_only -= {node}
         self._older -= {node}
         self.left -= {node} - self.expelled
         self._unnamed.discard(node)
@@ -276,7 +280,13 @@ class Cluster:
     @property
     def has_accepting_peer(self) -> bool:
         """Whether any other live node may take new work."""
-        return any(node != self._node and node not in self._draining for node in self.alive)
+        excluded = self._draining | self._vote_only
+        return any(node != self._node and node not in excluded for node in self.alive)
+
+    @property
+    def vote_only(self) -> frozenset[NodeId]:
+        """The nodes, up or down, that run no replicas and keep no copies."""
+        return self._vote_only | {self._node} if self._advertising.only_votes else self._vote_only
 
     def is_expecting_others(self, now: float, within_s: float) -> bool:
         """Whether this agent started less than ``within_s`` ago and has not yet reached any of its previous peers."""
@@ -411,6 +421,7 @@ class Cluster:
             behind,
             awaited=self.awaited,
             entries=entries,
+            vote_only=self.vote_only,
             node_names=self._node_names(state),
             host_epoch=self.host_epoch,
             drained=frozenset(filter(self.is_drained, draining)),

@@ -127,7 +127,6 @@ TRIM_INTERVAL_S = 10.0
 """The interval at which memory is returned. The checks of the host share this wake-up."""
 _URGENT_REQUESTS = (ApplyNetwork, ChangeFences, FreezeContainer)
 """Clients wait for what follows these, so their answers do not wait behind documents."""
-_DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
 Input = Callable[[Agent, float], list[Effect]]
@@ -203,8 +202,7 @@ class Daemon:
         return True
 
     def _load_runtimes(self) -> Mapping[str, ContainerRuntime]:
-        names = self._config.runtimes or _DEFAULT_RUNTIMES
-        return {name: load_runtime(name)(self._runtime_location(name)) for name in names}
+        return {name: load_runtime(name)(self._runtime_location(name)) for name in self._config.runtime_names}
 
     async def _start_components(self, stored: Stored, record: LocationRecord) -> None:
         self._runtimes.update(self._load_runtimes())

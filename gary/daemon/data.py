@@ -57,9 +57,7 @@ class HostData:
         self._snapshots: SnapshotHost | None = None
 
     async def check_replication(self, request: CheckReplicationHost) -> tuple[str, ...]:
-        from gary.data.sandbox_check import replication_problems
-
-        return await replication_problems()
+        return await self._feature_trials().replication_problems()
 
     async def try_features(self, request: TryFeatures) -> tuple[tuple[Feature, str], ...]:
         return await self._feature_trials().lacking()

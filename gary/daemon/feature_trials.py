@@ -22,6 +22,8 @@ class FeatureTrials:
         self._config = config
         self._files = files
         self._lock = asyncio.Lock()
+        self._image_lock = asyncio.Lock()
+        self._has_mounted_image = False
         self._pending: dict[Feature, Callable[[], Awaitable[str]]] = {
             Feature.FILES: self._mount_files,
             Feature.COPIES: self._copy,
@@ -36,6 +38,15 @@ class FeatureTrials:
             self._pending = {feature: self._pending[feature] for feature, _ in found}
         return found
 
+    async def replication_problems(self) -> tuple[str, ...]:
+        """Return why this host cannot keep replicated data. The programs are checked each time."""
+        if problems := await sandbox_check.replication_problems():
+            return problems
+        async with self._image_lock:
+            cause = "" if self._has_mounted_image else await _cause(lambda: asyncio.to_thread(self._mount_image))
+            self._has_mounted_image = not cause
+        return (cause,) if cause else ()
+
     async def _mount_files(self) -> str:
         return "" if await self._files.is_local(RuntimeName.DOCKER) else "the engine does not see the agent's files"
 
@@ -44,7 +55,7 @@ class FeatureTrials:
         return ""
 
     async def _replicate(self) -> str:
-        return "; ".join(await sandbox_check.replication_problems()) or await asyncio.to_thread(self._mount_image)
+        return "; ".join(await self.replication_problems())
 
     def _mount_image(self) -> str:
         if self._config.replication_dir is not None and btrfs.is_btrfs(self._config.replication_dir):

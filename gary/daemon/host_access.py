@@ -13,6 +13,7 @@ from pathlib import Path
 from gary.config import LISTED_MAX, AgentConfig, content_ports, with_bind
 from gary.core.host.host_policy import (
     ALL,
+    VOTE_ONLY,
     Access,
     HostUse,
     Policy,
@@ -38,6 +39,8 @@ def policy_of(config: AgentConfig) -> Policy:
 
     The agent's socket is treated like the Docker socket, because access to either allows starting containers.
     """
+    if config.vote_only:
+        return VOTE_ONLY
     implied = {Access.BIND_MOUNTS: config.bind_dirs, Access.FOREIGN_RESOURCES: config.allowed_resources}
     declines = declined_kinds([*config.declines, *(kind.value for kind, exceptions in implied.items() if exceptions)])
     sockets: set[str] = set()

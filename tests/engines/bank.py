@@ -313,18 +313,18 @@ class Bank:
 
 
 @contextlib.contextmanager
-def bank(hosts: Cluster, *databases: Database) -> Iterator[Bank]:
-    """Start agents on the first three hosts, and give them the image. Nothing is deployed yet."""
+def bank(hosts: Cluster, *databases: Database, servers: int = 3) -> Iterator[Bank]:
+    """Start agents on the first hosts, and give them the image. Nothing is deployed yet."""
     require_btrfs()
     require_programs("sqlite3", "nft")
     archive = image_archive("sqlite3", *(postgresql() if POSTGRESQL in databases else ()))
     above = [mariadb_layer()] if MARIADB in databases else []
-    in_parallel(lambda host: host.engine.import_image(archive, IMAGE, above=above), hosts.hosts[:3])
+    in_parallel(lambda host: host.engine.import_image(archive, IMAGE, above=above), hosts.hosts[:servers])
     with hosts.own_directories() as project:
         try:
-            yield Bank(hosts, hosts.start_agents(3), databases, project)
+            yield Bank(hosts, hosts.start_agents(servers), databases, project)
         finally:
-            for host in hosts.hosts[:3]:  # The writers must end before their directories are removed.
+            for host in hosts.hosts[:servers]:  # The writers must end before their directories are removed.
                 host.agent.kill()
                 if host.is_on:
                     host.engine.remove_everything()

@@ -100,6 +100,16 @@ def agent(
     containers_max: Annotated[
         str | None, typer.Option(metavar="N", help="Maximum number of containers on this node. Default: 100.")
     ] = None,
+    vote_only: Annotated[
+        bool | None,
+        typer.Option(
+            "--vote-only/--no-vote-only",
+            help=(
+                "Whether this node only votes in failovers. It then uses no engine, and gets no replicas and no copies "
+                "of data, but stores documents and secrets. Drain a node before you set this. Default: no."
+            ),
+        ),
+    ] = None,
     declines: Annotated[
         list[str] | None,
         typer.Option(

@@ -81,7 +81,7 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
     except ConfigError as invalid:
         return HostFacts(socket, settings=tuple(str(problem) for problem in invalid.problems))
     disk = inspect_disk(config.state_dir) if os.path.lexists(config.state_dir) else None
-    names = config.runtimes or ("docker", "process")
+    names = config.runtime_names
     engines = [
         _ping_docker(config.docker_host) if name == "docker" else EngineFacts(name, True, True) for name in names
     ]

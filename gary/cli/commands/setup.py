@@ -36,6 +36,7 @@ ContextName = Annotated[
     "gary setup root@node-1 root@node-2 root@node-3",
     "gary setup admin@node-4 --dry-run",
     "gary setup root@test-1 --context staging",
+    "gary setup root@node-1 root@node-2 --voter admin@raspberrypi",
     "gary setup --upgrade",
     "gary setup --decline all --bind-dir /srv/media",
 )
@@ -43,6 +44,16 @@ def setup(
     context: typer.Context,
     hosts: Hosts = None,
     name: ContextName = None,
+    voter: Annotated[
+        str | None,
+        typer.Option(
+            metavar="[USER@]HOST[:PORT]",
+            help=(
+                "Add this machine only to vote, so that two hosts can fail over. It gets no replicas and no copies of "
+                "data, and needs neither Docker nor btrfs. It still stores the applications' documents and secrets."
+            ),
+        ),
+    ] = None,
     subnet: Annotated[
         str | None,
         typer.Option(
@@ -125,8 +136,10 @@ def setup(
     except ValueError as error:
         raise BadInput(f"invalid subnet {subnet!r}: expected one such as 10.0.0.0/24") from error
     policy = _policy(decline, bind_dirs or [], allowed_resources or [])
-    with Session(context.meta[CHOICE], name, hosts or [], is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
-        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy))
+    voters = [] if voter is None else [voter]
+    hosts = [*(hosts or []), *voters]
+    with Session(context.meta[CHOICE], name, hosts, is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
+        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy), voters)
 
 
 def _policy(decline: str | None, bind_dirs: list[str], allowed_resources: list[str]) -> "Policy":

@@ -53,6 +53,8 @@ def _is_described(node: Answer) -> bool:
 
 def _status(node: Answer) -> Text:
     status = styled_state(node.get("status"))
+    if node.get("only_votes") is True:
+        status.append(", only votes", DIM)
     if node.get("drained") is True:
         status.append(", drained", DIM)
     elif _is_described(node) and node.get("accepting") is False:
@@ -115,7 +117,7 @@ def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
     is_mixed = len({cell(node["platform"]) for node in nodes if node.get("platform")}) > 1
     runtimes = {name for node in nodes for name in as_strings(node.get("runtimes"))}
     names_by_capabilities: dict[str, list[str]] = {}
-    for node in nodes:
+    for node in (node for node in nodes if node.get("only_votes") is not True):
         declined = _declined(node)
         capabilities = [cell(node["platform"])] if is_mixed and node.get("platform") else []
         capabilities += [f"emulates {platform}" for platform in as_strings(node.get("emulates"))]

@@ -66,6 +66,7 @@ class HostFacts:
     - ``ips``: the host's addresses with their devices, except for loopback, link-local and temporary ones.
     - ``ports``: those that other nodes must reach, starting with the advertised one.
     - ``settings``: the text of ``/etc/gary/gary.toml``. ``policy`` is what that declines and allows.
+    - ``only_votes``: the settings have ``vote_only``.
     """
 
     name: str
@@ -88,6 +89,7 @@ class HostFacts:
     groups: frozenset[str] = frozenset()
     settings: str = ""
     policy: Policy = field(default_factory=Policy)
+    only_votes: bool = False
 
     @property
     def lacks_socket_access(self) -> bool:
@@ -123,7 +125,8 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
     ip, port = split_address(settings.get("advertise") or settings.get("bind") or f"0.0.0.0:{DEFAULT_PORT}")
     tcp = (port, port + 1, int(settings.get("content_port", port + 2)))
     udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
-    runtimes = settings.get("runtimes") or ["docker"]
+    only_votes = str(settings.get("vote_only")).lower() in ("true", "yes", "1")
+    runtimes = [] if only_votes else settings.get("runtimes") or ["docker"]
     status, _, package = found["package"].partition(" ")
     return HostFacts(
         name=version.get("name") or settings.get("name") or found["name"],
@@ -149,6 +152,7 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         socket_group=found["socket_group"],
         groups=frozenset(found["groups"].split()),
         settings=found["settings"].removeprefix("\ufeff"),
+        only_votes=only_votes,
         policy=Policy(
             **{key: _listed(settings.get(key, ())) for key in ("declines", "bind_dirs", "allowed_resources")}
         ),

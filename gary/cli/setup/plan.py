@@ -20,7 +20,7 @@ _BY_HAND: Final = "see docs/operating/installing.md"
 
 @dataclass(frozen=True, slots=True)
 class Wishes:
-    """The options of ``gary setup``."""
+    """The options of ``gary setup``. ``voters``: the names of the hosts that shall only vote."""
 
     subnet: IPv4Network | IPv6Network | None = None
     may_upgrade: bool = False
@@ -28,6 +28,7 @@ class Wishes:
     timeout_s: int = 120
     package: Path | None = None
     policy: Policy = field(default_factory=Policy)
+    voters: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,14 +39,17 @@ class HostPlan:
     installs: bool
     upgrades: bool
     joins: str
+    becomes_voter: bool = False
 
     @property
     def installs_docker(self) -> bool:
         """A node that has been running without Docker stays that way."""
-        return self.installs and self.host.lacks_docker
+        return self.installs and self.host.lacks_docker and not self.becomes_voter
 
     def steps(self) -> Iterator[str]:
         host = self.host
+        if self.becomes_voter:
+            yield "only vote: no replicas and no copies of data"
         if self.installs_docker:
             yield "install Docker"
         if self.installs:
@@ -97,6 +101,9 @@ def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
     if repeated := next((name for name in names if names.count(name) > 1), None):
         hint = "list each host once, and give each its own name with 'hostnamectl set-hostname NAME' there"
         raise CommandError(ErrorCode.REFUSED, f"several hosts are named {repeated}", hint)
+    if wishes.voters.issuperset(names) and not any(host.agent and host.agent.peers for host in hosts):
+        hint = "also list the hosts that run the applications, or name their context with --context NAME"
+        raise CommandError(ErrorCode.REFUSED, "cannot set up a voter without a cluster", hint)
     founder = founder_of(hosts)
     return {host.name: _plan(host, founder, wishes) for host in hosts if host.is_chosen}
 
@@ -104,7 +111,8 @@ def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
 def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:
     is_member = host is founder or (host.agent is not None and host.agent.is_in_use)
     upgrades = bool(host.version) and _numbers(host.version) < _numbers(__version__)
-    planned = HostPlan(host, not host.version, upgrades, "" if is_member else founder.name)
+    becomes_voter = host.name in wishes.voters and not host.only_votes
+    planned = HostPlan(host, not host.version, upgrades, "" if is_member else founder.name, becomes_voter)
     if refusal := next(_refusals(planned, wishes), None):
         raise CommandError(ErrorCode.REFUSED, f"cannot set up {host.name}: {refusal[0]}", refusal[1])
     return planned
@@ -124,6 +132,10 @@ def _refusals(planned: HostPlan, wishes: Wishes) -> Iterator[tuple[str, str]]:
             yield f"{host.other_install} is not from the Debian package", f"upgrade this host by hand; {_BY_HAND}"
     if not host.has_systemd:
         yield "it does not run systemd", f"install Gary by hand; {_BY_HAND}"
+    may_have_work = host.agent.is_in_use if host.agent else host.has_state and not planned.installs
+    if planned.becomes_voter and (may_have_work or planned.upgrades):
+        hint = "first remove Gary from it with 'gary uninstall HOST', which moves its replicas and data to other hosts"
+        yield "it is already a node that can run replicas, so it cannot only vote", hint
     if planned.upgrades and not wishes.may_upgrade:
         yield f"it has Gary {host.version}, and this machine has {__version__}", "to upgrade it, add --upgrade"
     if not host.has_state and (taken := [str(port) for port in host.ports if port in host.taken_ports]):

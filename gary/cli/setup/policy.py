@@ -16,6 +16,7 @@ def policies(hosts: Sequence[HostFacts], wanted: Policy) -> dict[str, Policy]:
 
     If all members of the cluster decline all host access, a new host does too, with the exceptions that they share.
     """
+    hosts = [host for host in hosts if not host.only_votes]  # These decline everything.
     members = [host for host in hosts if host.agent and (host.agent.is_in_use or not host.is_chosen)]
     members = members or [host for host in hosts if ALL in host.policy.declines]
     shared = _common([host.policy for host in members])

@@ -116,12 +116,22 @@ class Session(contextlib.ExitStack):
             confirm("Continue?")
         return True
 
-    def remember(self, added: Sequence[SshAddress] = (), removed: Sequence[SshAddress] = (), cluster: str = "") -> None:
-        """Update the context. A host that it already has keeps its place, and gets the new user name."""
+    def remember(
+        self,
+        added: Sequence[SshAddress] = (),
+        removed: Sequence[SshAddress] = (),
+        cluster: str = "",
+        voters: Sequence[SshAddress] = (),
+    ) -> None:
+        """Update the context. A host that it already has keeps its place, and gets the new user name.
+
+        The ``voters`` come last, because a deploy asks the engine of the first host that answers about images.
+        """
         contexts = load_contexts()
         hosts = {host.machine: host for host in (*parse_destinations(contexts.hosts.get(self.context, ())), *added)}
         gone = {host.machine for host in removed}
-        kept = [host.written for machine, host in hosts.items() if machine not in gone]
+        last = {host.machine for host in voters}
+        kept = [hosts[machine].written for machine in sorted(hosts, key=last.__contains__) if machine not in gone]
         contexts = contexts.with_hosts(self.context, kept)
         save_contexts(contexts.with_cluster(self.context, cluster) if cluster else contexts)
 

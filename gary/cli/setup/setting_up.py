@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import typer
@@ -14,7 +15,7 @@ from gary import operations as ops
 from gary.cli.agent_choice import options_for_context
 from gary.cli.exit_codes import FAILED, BadInput, LongError
 from gary.cli.key_file import default_key_file, load_key
-from gary.cli.remote.addresses import SshAddress
+from gary.cli.remote.addresses import SshAddress, parse_destinations
 from gary.cli.remote.client import RemoteClient
 from gary.cli.setup.facts import HostFacts, split_facts
 from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
@@ -37,9 +38,12 @@ from gary.shell_commands import shell_command
 _UPLOAD: Final = "/var/cache/gary-setup/upload"
 
 
-def set_up(session: Session, wishes: Wishes) -> None:
+def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None:
+    """``voters``: those of the chosen hosts that shall only vote, as the user wrote them."""
     load_key(default_key_file(os.environ))
     hosts = session.log_in(with_remembered=True)
+    machines = {address.machine for address in parse_destinations(voters)}
+    wishes = replace(wishes, voters=frozenset(host.name for host in hosts if host.shell.address.machine in machines))
     has_other_hosts = bool({host.machine for host in session.remembered} - {host.machine for host in session.chosen})
     kept = involved([host.facts for host in hosts], has_other_hosts=has_other_hosts)
     setup = _Setup(hosts := [host for host in hosts if host.facts in kept], wishes)
@@ -52,6 +56,10 @@ def set_up(session: Session, wishes: Wishes) -> None:
             else []
         ),
         *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
+        *(
+            f"{name} still stores the applications' documents and secrets, so protect it like the other hosts."
+            for name in sorted(wishes.voters)
+        ),
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
     setup.check_policies()
@@ -63,7 +71,8 @@ def set_up(session: Session, wishes: Wishes) -> None:
         setup.join(steps)
         setup.retire(steps)
         cluster = str(setup.chosen[0].shell.gary("version")["cluster"])
-        session.remember([host.shell.address for host in setup.chosen], setup.old_addresses(session), cluster)
+        last = [host.shell.address for host in hosts if host.facts.only_votes]
+        session.remember([host.shell.address for host in setup.chosen], setup.old_addresses(session), cluster, last)
         with steps.step("all hosts", "running the checks of doctor"):
             findings = on_each(setup.chosen, lasting_findings)
     for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
@@ -93,11 +102,13 @@ class _Setup:
             if not is_fixed(host, routes[host.name]) and self._ips[host.name] != default_ip(routes[host.name])
         }
         self.replaced = {h.name: dead for h in self.chosen if (dead := predecessors(h.facts, facts))}
-        self._policies = policies(facts, wishes.policy)
+        self._policies = policies([host for host in facts if host.name not in wishes.voters], wishes.policy)
         self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
 
     def _changed_settings(self, host: HostFacts) -> str:
-        values: dict[str, str | Sequence[str]] = {**settings_of(self._policies.get(host.name, Policy()))}
+        values: dict[str, bool | str | Sequence[str]] = {**settings_of(self._policies.get(host.name, Policy()))}
+        if host.is_chosen and self._plans[host.name].becomes_voter:
+            values["vote_only"] = True
         if host.name in self._advertised:
             values["advertise"] = self._advertised[host.name]
         try:

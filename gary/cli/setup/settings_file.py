@@ -10,7 +10,7 @@ from contextlib import suppress
 from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
 
-Values = Mapping[str, str | Sequence[str]]
+Values = Mapping[str, bool | str | Sequence[str]]
 
 
 def with_settings(text: str, values: Values) -> str:

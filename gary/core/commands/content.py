@@ -7,14 +7,13 @@ from dataclasses import asdict
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.content.artifacts import Artifact, artifacts_of
+from gary.core.content.artifacts import Artifact, artifacts_of, copies_wanted
 from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import IssueTicket
 from gary.core.content.peer_requests import Holding
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.tasks import Future, wait_for
 from gary.errors import CommandError, ErrorCode
@@ -103,7 +102,7 @@ def copies(
             "name": artifact.name,
             "origin": artifact.origin.value,
             "held_by": sorted(names(node) for node in by_node if counts(entry.get("held") for entry in by_node[node])),
-            "wanted": 0 if is_public else resilience(state, view),
+            "wanted": 0 if is_public else copies_wanted(state, view),
             "reason": min(reasons, default=""),
             "stored_bytes": sum(entry.get("stored_bytes", 0) for node in by_node for entry in by_node[node]),
         } | ({"engine_ids": {name: ids[name] for name in sorted(ids) if ids[name]}} if of_images else {})

@@ -71,6 +71,7 @@ def _describe(here: CommandedNode, member: Member, problems: list[Json]) -> Json
         "self": member.node == here.node,
         "accepting": room is not None and room.accepting,
         "drained": here.cluster.is_drained(member.node),
+        "only_votes": member.node in here.cluster.vote_only,
         "labels": {} if room is None else dict(room.labels),
         "runtimes": [] if room is None else list(room.runtimes),
         "cpus": 0.0 if profile is None else profile.cpus,

@@ -151,11 +151,26 @@ def is_all_known(state: State) -> bool:
     return bool(specs) and not any(spec.unread or any(service.unread for service in spec.services) for spec in specs)
 
 
+def _spared_members(state: State, view: ClusterView) -> list[NodeId]:
+    """Return the members that store no images and files because they only vote. Two copies must remain possible."""
+    if not view.vote_only or state.spec is None:
+        return []
+    return [node for node in staying_members(state, view) if node in view.vote_only][
+        : max(0, state.spec.resilience - 2)
+    ]
+
+
+def copies_wanted(state: State, view: ClusterView) -> int:
+    """Return how many nodes should store each of a deployment's images and files that no public registry has."""
+    return resilience(state, view) - len(_spared_members(state, view))
+
+
 def copy_candidates(state: State, view: ClusterView) -> tuple[NodeId, ...]:
     """Return the nodes that are candidates for storing copies of a deployment's images and files, in preferred order.
 
     The list is short even for a large deployment, and excludes nodes that are about to leave it.
     """
-    able = [node for node in staying_members(state, view) if node not in view.behind]
+    excluded = view.behind.union(_spared_members(state, view))
+    able = [node for node in staying_members(state, view) if node not in excluded]
     lasting = (node for node in rendezvous(state.name, able) if not is_dispensable(state, replace(view, node=node)))
     return tuple(islice(lasting, max(CANDIDATES_MIN, 2 * resilience(state, view))))

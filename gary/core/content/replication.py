@@ -12,12 +12,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from gary.core.content.artifacts import Artifact, artifacts_of, copy_candidates
+from gary.core.content.artifacts import Artifact, artifacts_of, copies_wanted, copy_candidates
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
 from gary.core.content.pull_and_fetch_retries import BACKOFF
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.scheduling.assignment import resilience
 from gary.identity import NodeId
 from gossip.backoff import Backoff
 
@@ -96,7 +95,7 @@ class Copies:
             concerning = [
                 artifact.keys for artifact in artifacts if view.node in ranked and not held >= set(artifact.keys)
             ]
-        inputs = _CountInputs(tuple(filter(None, concerning)), ranked, max(1, resilience(state, view)))
+        inputs = _CountInputs(tuple(filter(None, concerning)), ranked, max(1, copies_wanted(state, view)))
         if inputs != self._inputs:
             self._inputs, self._is_settled = inputs, not inputs.artifacts
             if inputs.artifacts:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
+from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -15,6 +17,7 @@ from gary.core.deployments.scheduling.rebalancing import advertised_relocations
 from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import REMEMBERED_S, TURN_S, Alert, Kind, Subject
+from gary.core.replication.prediction import Obstacle, fate_of, recorded_group
 from gary.identity import DeploymentId, NodeId
 from gary.problem_codes import ProblemCode
 from gary.reasons import describe
@@ -39,6 +42,7 @@ def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
         has_own_alert = not problem.degrades or problem.code == ProblemCode.SECOND_INSTANCE
         yield from _failed(id, problem) if has_own_alert else _degraded(here, id, state, problem)
     yield from _failovers(here, id, state)
+    yield from _promotions(here, id, state)
 
 
 def of_copies(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
@@ -135,6 +139,27 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(Subject(Kind.BACKUP, id), title, problem.cause, action)
         case ProblemCode.BACKUP_OVERDUE:
             yield Alert(Subject(Kind.BACKUP, id), title, f"{_capitalised(problem.cause)}.", action, LASTING_S)
+
+
+def _promotions(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[Alert]:
+    """Yield an alert for each group whose only voter is down. It is due together with the alert about that host."""
+    alive = here.cluster.alive
+    for group, spec in replicated_groups(state).items():
+        if not is_replicating(state, group) or not state.wants(spec.name):
+            continue
+        entry = state.group_entries[group]
+        if (record := entry.record).home in alive or record.successor in alive:
+            continue
+        facts = replace(recorded_group(record, spec.mode), uncopied=data_left_behind(state, entry.slots))
+        if fate_of(facts, record.nodes.intersection(alive)).obstacle in (Obstacle.HELD, Obstacle.ONLY_VOTER):
+            name, host = f"{state.name}/{spec.name}", here.cluster.display_name(record.home)
+            detail = (
+                f"No host takes over by itself. If you can bring {host} back, nothing is lost. To start from the "
+                f"newest copy instead, first make sure that {host} is switched off, or two hosts may accept writes."
+            )
+            action = f"Then run: {shell_command('gary promote {} --force', name)}"
+            subject = Subject(Kind.PROMOTE, id, "", group)
+            yield Alert(subject, f"{name} waits for {host}", detail, action, patience_for(here, record.home))
 
 
 def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[Alert]:

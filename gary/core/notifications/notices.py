@@ -38,6 +38,7 @@ class Kind(StrEnum):
     """The kinds of problems, in the order of a message. The values are stored, and sent to other nodes."""
 
     LOST = "lost"
+    PROMOTE = "promote"
     FAULT = "fault"
     DISK = "disk"
     FAILOVER = "failover"

@@ -39,6 +39,7 @@ from gary.core.failover.records import (
     note_of,
 )
 from gary.core.failover.vote_wait import VoteWait
+from gary.core.host.host_policy import ONLY_VOTES
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     ExportData,
@@ -434,6 +435,8 @@ class Participant:
 
     def problem(self) -> str:
         """Return why this node cannot keep copies, or an empty string."""
+        if self.here.advertising.only_votes and self.here.node in self.record.holders:
+            return ONLY_VOTES  # A home with Gary 0.16 or earlier asks it anyway.
         store = self.store
         write_error = self.writes.error or ("" if store.contents is None else store.contents.write_error)
         scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""

@@ -46,6 +46,18 @@ def test_a_new_host_joins_the_host_that_is_in_use_and_keeps_its_docker():
     }
 
 
+def test_a_voter_gets_no_docker_and_a_node_with_work_does_not_become_one():
+    member, voters = running("old", peers="x"), frozenset({"pi"})
+    only_vote, *rest = steps(member, HostFacts("pi"), voters=voters)["pi"]
+    assert (only_vote[:9], rest) == ("only vote", [f"install Gary {__version__}", "join old"])
+    assert not parsed(settings="vote_only = true").lacks_docker
+    assert steps(member, running("pi", peers="x", only_votes=True), voters=voters)["pi"] == []
+    with pytest.raises(CommandError, match="cannot only vote"):
+        steps(member, running("pi", peers="x"), voters=voters)
+    with pytest.raises(CommandError, match="without a cluster"):
+        steps(HostFacts("pi"), voters=voters)
+
+
 def test_a_context_never_gets_hosts_of_two_clusters():
     remembered, new = running("remembered", is_chosen=False), HostFacts("new")
     with pytest.raises(CommandError, match="is in another cluster"):

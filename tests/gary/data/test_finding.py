@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
+from gary.data import store_disks
 from gary.data.base import FoundData
 from gary.spec import Mount, MountType
 from tests.engines.requirement import require_btrfs
@@ -107,6 +108,18 @@ async def test_a_host_names_each_package_that_it_lacks_for_replication(
     )
     missing.clear()
     assert await source.io.answer(CheckReplicationHost()) == ()
+
+
+async def test_the_check_for_replication_mounts_an_image_until_that_has_worked(
+    source: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require_btrfs()
+    with monkeypatch.context() as patch:
+        patch.setattr(store_disks, "_MOUNT_OPTIONS", f"loop={source.files}/no-loop-device")
+        (problem,) = await source.io.answer(CheckReplicationHost())
+    assert problem.startswith("cannot mount ")
+    assert await source.io.answer(CheckReplicationHost()) == ()
+    assert not (source.config.state_dir / "trial").exists()
 
 
 async def test_a_host_that_cannot_copy_says_why(source: Host, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,7 @@
-"""Warns at the end of ``gary deploy`` about hosts that lack what replication needs, such as btrfs-progs."""
+"""Warns at the end of ``gary deploy`` about hosts that lack what replication needs, such as loop devices."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from gary import formats
@@ -10,27 +9,28 @@ from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.peers import ask_all
+from gary.core.commands.peers import ask_each
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.io.data_requests import CheckReplicationHost
-from gary.core.messaging.rpc import TooManyRequests
+from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.printable import printable
 from gary.spec import Spec
 from gary.spec.replication_faults import replicated_groups
 
 ASKED_MAX: Final = 64
+WAIT_S: Final = 3.0
+"""For its first check, a host formats and mounts a disk image."""
 _PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
 
 
 async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[str]:
-    """Return a warning for each problem of a host that may get the data of ``spec``, and replies within a second."""
+    """Return a warning for each problem of a host that may get the data of ``spec``, and replies in time."""
     hosts: dict[str, list[str]] = {}
-    with suppress(TooManyRequests):  # The deploy has still succeeded.
-        replies = await ask_all(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {})
-        for node in sorted(replies, key=here.cluster.display_name):
-            for problem in _problems(replies[node]):
-                hosts.setdefault(problem, []).append(here.cluster.display_name(node))
+    replies = await ask_each(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {}, WAIT_S)
+    for node in sorted(replies, key=here.cluster.display_name):
+        for problem in _problems(replies[node]):
+            hosts.setdefault(problem, []).append(here.cluster.display_name(node))
     return [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
 
 
@@ -54,7 +54,7 @@ def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeI
     return list(filter(could_run, nodes))[:ASKED_MAX]
 
 
-def _problems(reply: Json) -> list[str]:
-    problems = reply.get("problems")
+def _problems(reply: Json | CommandError) -> list[str]:
+    problems = None if isinstance(reply, CommandError) else reply.get("problems")
     valid = problems[:_PROBLEMS_MAX] if isinstance(problems, list | tuple) else ()
     return [printable(problem[:_PROBLEM_LENGTH_MAX]) for problem in valid if isinstance(problem, str)]

@@ -50,7 +50,7 @@ def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
 
     For a global service, warn about each node that matches its constraints but cannot run it.
     """
-    found = []
+    found, rooms = [], [room for room in rooms if not room.only_votes] or rooms
     for service in _replicated(spec):
         limits = [_limit(service, room) for room in rooms]
         fitting = sum(count for count, _ in limits)
@@ -152,7 +152,7 @@ def _why_bound_to_host(service: Service, rooms: Sequence[AvailableResources], ne
         return _why_bound_by_data(service, new)
     if service.replicate is None and service.partition is Partition.HOLD:
         return "the Compose file sets partition: hold"
-    fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
+    fitting = [room.name for room in rooms if not (room.only_votes or unmet_constraint(service.constraints, room))]
     if service.constraints and len(fitting) == 1:
         return f"only {fitting[0]} matches its placement constraints"
     taking = [room.name for room in rooms if is_suitable(service, room, is_running_there=False)]

@@ -263,7 +263,7 @@ class _Examination:
     def _capacities(self) -> Iterator[CapacityFacts]:
         cluster = self._node.cluster
         for node in sorted(cluster.alive):
-            if profile := cluster.profile(node):
+            if (profile := cluster.profile(node)) and not profile.room.only_votes:
                 used = profile.used() if node == self._node.node else profile.used_at_least()
                 is_accepting = profile.room.accepting and bool(profile.room.runtimes)
                 yield CapacityFacts(cluster.display_name(node), profile.total(), used, is_accepting)

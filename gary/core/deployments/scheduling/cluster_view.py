@@ -34,6 +34,7 @@ class ClusterView:
     - ``eligible``: for each global service, the sorted live nodes that satisfy its constraints.
     - ``draining``: nodes that take no new work, because they are drained, are shutting down or are leaving.
     - ``drained``: those of them that an operator has drained. They stay in the cluster.
+    - ``vote_only``: nodes that run no replicas and keep no copies.
     - ``behind``: live nodes whose Gary version cannot read the document.
     - ``owners``: nodes, up or down, that have data from an earlier deploy and have not recorded for which slots.
     - ``awaited``: nodes whose agent is down while the host is up. Their containers still run.
@@ -59,6 +60,7 @@ class ClusterView:
     node_names: Mapping[NodeId, str] = field(default_factory=dict)
     host_epoch: Callable[[NodeId], int] = field(default=lambda node: 0, compare=False, repr=False)
     drained: frozenset[NodeId] = frozenset()
+    vote_only: frozenset[NodeId] = frozenset()
     faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
     unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
     cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)

@@ -15,7 +15,7 @@ from functools import lru_cache, partial
 from gary.core.deployments.scheduling.data_affinity import DataAffinity, declares_data
 from gary.core.deployments.scheduling.replica_counts import DEPLOYMENT, ReplicaCounts
 from gary.core.host.capabilities import Capabilities, needs_gpus
-from gary.core.host.host_policy import host_use
+from gary.core.host.host_policy import ONLY_VOTES, host_use
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
@@ -143,6 +143,8 @@ def refusal(needed: Requirement, available: AvailableResources) -> str | None:
     """Return why a node with these resources cannot run one more such replica, or None if it can."""
     if not available.accepting:
         return "the node is draining"
+    if available.only_votes:
+        return ONLY_VOTES
     if not supports(needed.runtime, available):
         return (
             "no container runtime is available"

@@ -33,7 +33,7 @@ class Holder:
         """Whether this node needs copies. A home that has handed over does, because its successor may fail."""
         group, record = self._group, self._group.record
         is_listed = group.here.node in (*record.holders, record.home, record.successor) and not record.is_ended
-        return is_listed or self._candidacy.is_promoting
+        return (is_listed and not group.here.advertising.only_votes) or self._candidacy.is_promoting
 
     def may_be_needed(self) -> bool:
         """Whether this node is a holder, and its home is down, is late for its lease, or wants to hand over."""
@@ -83,8 +83,9 @@ class Holder:
                 group.store.forget_failure(PullSnapshot)
         elif report is not None and report.problem:
             group.store.forget_failure(PullSnapshot)  # The source's disk has failed, and not this one.
+        is_asked = self.keeps_copies or (group.here.node in record.holders and not record.is_ended)
         # The home chooses holders and successors by this status, and may not ask again for a long time.
-        if (status := group.problem() or group.obstacle()) != self._reported and self.keeps_copies:
+        if (status := group.problem() or group.obstacle()) != self._reported and is_asked:
             self._reported = status
             group.send({record.home}, Kind.REPLY)
 

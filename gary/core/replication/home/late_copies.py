@@ -57,7 +57,9 @@ class LateCopies:
 
     def _assess_number(self, copies: int, limit_s: float) -> None:
         group, placed = self._group, len(self._group.record.holders)
-        lacking = min(copies, len(group.here.cluster.alive) - 1) - placed
+        cluster = group.here.cluster
+        hosts = len(cluster.alive) - sum(node in cluster.alive for node in cluster.vote_only)
+        lacking = min(copies, hosts - 1) - placed
         if lacking <= 0:
             if self.unplaced and placed >= copies:
                 group.tell("every copy has a host again")
