@@ -17,6 +17,7 @@ class ProblemCode(StrEnum):
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
     REPLICA_UNPLACED = "replica_unplaced"
     REPLICAS_NOT_SPREAD = "replicas_not_spread"
+    DEPENDS_ON_ZONE = "depends_on_zone"
     DATA_NOT_SERVED = "data_not_served"
     DATA_DAMAGED = "data_damaged"
     DATA_MISSING = "data_missing"
@@ -82,6 +83,7 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.COPY_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="replication"),
     ProblemCode.COPY_UNPLACED: ProblemKind(degrades=False, is_warning=True, check="replication"),
     ProblemCode.REPLICATION_INCOMPLETE: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    ProblemCode.DEPENDS_ON_ZONE: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.REPLICAS_NOT_SPREAD: ProblemKind(degrades=False, is_warning=True),
     # These last until the next run or deploy, which must not wait for them to end.
     ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),

@@ -11,6 +11,7 @@ from gary.core.advertising import Advertising
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.placement import is_suitable, supports, unmet_constraint
+from gary.core.deployments.scheduling.zones import Zones
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.host.host_policy import Access
@@ -74,6 +75,7 @@ class Cluster:
         self.given_up: frozenset[NodeId] = frozenset()
         """The nodes whose agent did not restart within the grace period, and that are still down."""
         self.expelled: frozenset[NodeId] = frozenset()
+        self.zones = Zones(node, self.room)
         self._node = node
         self._swim = swim
         self._engines = engines
@@ -121,6 +123,7 @@ class Cluster:
         """
         self.revision += 1
         self.alive, self._profiles, self._older = Layered(epochs), Layered(profiles), older
+        self.zones.note_peers(profile.room for profile in profiles.values())
 
     def set_boot_epoch(self, boot_epoch: int) -> None:
         """Set this node's own boot epoch (the count of agent starts)."""
@@ -143,6 +146,8 @@ class Cluster:
             self._forgotten.pop(node, None)
             if before == boot_epoch:
                 return NodeChange.NONE
+            if before is None and node in self._vanished:
+                self.zones.note_return(node, now)
             self.alive[node] = boot_epoch
             return NodeChange.CAME
         was_alive = self.alive.pop(node) is not None
@@ -156,6 +161,7 @@ class Cluster:
         """Store a peer's profile, and return how it changed."""
         before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
+        self.zones.note_peers([profile.room])
         self.update_conditions(node, profile)
         if self._profile_epoch(node) >= (self.alive.get(node) or 0):
             self._returned.discard(node)
@@ -250,6 +256,7 @@ class Cluster:
         self._silent.discard(node)
         self._returned.discard(node)
         self._vanished.pop(node, None)
+        self.zones.forget(node)
         self._known_before -= {node}
         profile = self._profiles.pop(node)
         self.update_conditions(node, None)
@@ -428,6 +435,7 @@ class Cluster:
             faults=self.faults,
             unreachable=self.unreachable,
             cannot_hold=self._cannot_hold,
+            zones=self.zones,
         )
 
     def address_objection(self, node: NodeId, service: Service, address: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
@@ -111,6 +112,8 @@ class Members(Checker):
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         live = {host.node: host.name for host in active_hosts(cluster)}
+        zones = {host.name: host.labels.get("zone", "") for host in active_hosts(cluster)}
+        has_releases = any(host.release for host in active_hosts(cluster))
         for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
             if state.spec is None:
@@ -123,7 +126,17 @@ class Members(Checker):
                     host.node for host in active_hosts(cluster) if host.name in states and _uses(host, state.name)
                 }
             needed = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
-            if len(states) != needed:
+            stored_in = Counter(zones[name] for name in states)
+            must_spread = state.spec.resilience > 1 and len(set(zones.values())) > 1
+            is_tolerated = False
+            if must_spread and has_releases:  # Older agents ignore zones when they decide which witness leaves.
+                is_tolerated = len(states) - 1 == needed == max(stored_in.values())
+            elif must_spread:
+                running_in = [zones[live[node]] for node in runners if node in live]
+                needed += len(running_in) == needed and len(set(running_in)) == 1
+                if len(stored_in) == 1:
+                    yield f"{state.name} is stored in only one zone"
+            if len(states) != needed and not is_tolerated:
                 yield f"{state.name} is stored on {len(states)} nodes ({', '.join(states)}), expected {needed}"
             stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
             if {live[node] for node in stated} != set(states):

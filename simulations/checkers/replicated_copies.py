@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
@@ -172,6 +173,21 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
             yield f"a lost voter of {entry.slots[0]} has not been replaced or dropped"
         if record.all_voters <= there and (len(record.voters) > 1 or _lacks_voter(state, record, hosts)):
             yield f"the voters of {entry.slots[0]} are still changing"
+        if record.nodes <= there and _depends_on_zone(record, hosts):
+            yield f"one zone has all copies or most voters of {entry.slots[0]}"
+
+
+def _depends_on_zone(record: Record, hosts: Sequence[Host]) -> bool:
+    """Whether a home of this version has yet to swap a holder or a voter for a host in another zone."""
+    if any(host.node == record.home and host.release for host in hosts):
+        return False
+    zones = {host.node: host.labels.get("zone", "") for host in hosts}
+    could_hold = {zones[host.node] for host in hosts if not host.lacks_btrfs}
+    if {zones[node] for node in record.holders} == {zones[record.home]} < could_hold:
+        return True
+    votes = Counter(zones[node] for node in record.all_voters)
+    has_room = any(votes[zone] < 2 for node, zone in zones.items() if node not in record.all_voters)
+    return votes.total() == 5 and max(votes.values()) > 2 and has_room
 
 
 def _lacks_voter(state: State, record: Record, hosts: Sequence[Host]) -> bool:

@@ -39,6 +39,7 @@ def other_titles(answer: Answer) -> list[str]:
 def _has_no_section(row: Answer) -> bool:
     return row.get("code") in (
         ProblemCode.REPLICAS_NOT_SPREAD,
+        ProblemCode.DEPENDS_ON_ZONE,
         ProblemCode.SECOND_INSTANCE_SUSPECTED,
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,

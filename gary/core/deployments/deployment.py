@@ -275,7 +275,8 @@ class Deployment:
         may_help = change is not NodeChange.WENT and self.recruitment.end_backoff()
         if change is NodeChange.CAPACITY:
             return may_help
-        may_help = may_help or (change is not NodeChange.WENT and self.recruitment.is_looking)
+        is_looking = self.recruitment.is_looking or self.recruitment.needs_other_zone
+        may_help = may_help or (change is not NodeChange.WENT and is_looking)
         state = self.state
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
         return may_help or is_known or depends_on_all_nodes(state, self._node.cluster.alive)

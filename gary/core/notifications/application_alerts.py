@@ -83,6 +83,9 @@ def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
         case Kind.UNREPLICATED:
             is_pending = subject.item in replicated_groups(state) and not is_replicating(state, subject.item)
             return is_pending and subject.node != node and subject.node in state.holders
+        case Kind.PILED if subject == _about(Kind.PILED, subject.deployment, ""):  # A new holder may have no copy yet.
+            groups = ((state.group_entries.get(id), group) for id, group in replicated_groups(state).items())
+            return any(each and len(each.record.holders) > group.settings.copies for each, group in groups)
         case Kind.PILED:  # Replicas that cannot move for the moment are still on one host.
             piles = on_one_node(promises[0] for promises in state.active_promises.values())
             return any(subject == _about(Kind.PILED, subject.deployment, name) for name in piles)
@@ -128,7 +131,7 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(_about(Kind.OTHER_DATA, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
         case ProblemCode.JOB_FAILED:
             yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
-        case ProblemCode.REPLICAS_NOT_SPREAD:
+        case ProblemCode.REPLICAS_NOT_SPREAD | ProblemCode.DEPENDS_ON_ZONE:
             yield Alert(_about(Kind.PILED, id, problem.item), title, f"{_capitalised(problem.cause)}.", action, PILED_S)
         case ProblemCode.SECOND_INSTANCE | ProblemCode.SECOND_INSTANCE_SUSPECTED:
             subject, detail = _about(Kind.SECOND_INSTANCE, id, problem.item), f"{_capitalised(problem.cause)}."

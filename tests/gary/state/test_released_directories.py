@@ -20,6 +20,12 @@ PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
 CORRECTED = {
     # No engine answers the agent, so its replicated data is not served.
     HERE / "0.14.0" / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"],
+    # A single host cannot have copies, so that is no problem.
+    HERE / "0.16.0" / "diary.tar.xz": [
+        "/ps/deployments/0/other_problems was [{'cause': '0 of 2 copies: no other node is up', "
+        "'code': 'replication_incomplete', 'fix': 'fix that, or add a node', 'node': None, 'node_name': None, "
+        "'title': 'diary/db/1 is not fully replicated'}] and is []"
+    ],
     # A node that is down had the start of its ID as its name, although its name was stored.
     HERE / "0.2.0" / "docker.tar.xz": ["/invitations/invitations/0/admitted/0 was 'd47b55df' and is 'h2'"],
     HERE / "0.14.0" / "docker.tar.xz": ["/invitations/invitations/0/admitted/0 was 'b1d1ce65' and is 'h2'"],

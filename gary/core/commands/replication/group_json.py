@@ -81,7 +81,7 @@ class GroupJson:
             "slow_sync_ms": (survey.home and survey.home.slow_sync_ms) or None,
             "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
             "waiting": self._waiting_json(survey, code, reason) if code else None,
-            "problems": self._problems(survey, home),
+            "problems": self._problems(survey, home) + self._lack_of_voters(survey),
             "kept": [row for row in self.snapshots(survey, "") if row["kept_for"]],
             "restorable": [
                 {"slot": slot, "snapshot": self.snapshot(snapshot), "needs_rollback": needs_rollback}
@@ -113,6 +113,7 @@ class GroupJson:
         errors = {node: report.errors for node, report in survey.reports.items() if node in importers and report.errors}
         has_ended = survey.spec is None and not survey.is_active
         data_home = record.home if survey.is_active else home_of(self._state, survey.name)
+        voters = self._lack_of_voters(survey) if len(self._alive) + len(self._node.cluster.away()) >= 3 else []
         return GroupHealth(
             survey.id,
             survey.slots,
@@ -125,7 +126,7 @@ class GroupJson:
             late=tuple(copy["node"] for copy in copies if copy["is_late"]),
             unreachable=tuple(copy["node"] for copy in copies if not copy["is_reachable"]),
             unplaced=0 if home is None else home.unplaced,
-            shortfalls=() if errors or has_ended else tuple(self._problems(survey, data_home)),
+            shortfalls=() if errors or has_ended else (*self._problems(survey, data_home), *voters),
             is_in_doubt=self._may_run_elsewhere(survey),
             may_home_serve=survey.is_active and survey.may_home_serve,
         )
@@ -174,7 +175,7 @@ class GroupJson:
         return "Gary replaces it when it can reach intact data; check that host's disk"
 
     def _problems(self, survey: Survey, home: NodeId) -> list[str]:
-        """Return why the data is not replicated, or has fewer copies than the spec asks for."""
+        """Return why the data is not replicated, or has fewer copies than the spec and the cluster's size allow."""
         errors = survey.reports[home].errors if home in survey.reports else []
         if survey.spec is None:
             return [f"{self.names(home)}: {error}" for error in errors]
@@ -183,15 +184,24 @@ class GroupJson:
         found = [f"{self.names(home)}: {error}" for error in errors]
         found += self._held_on_broken_host(survey) if survey.spec.mode is Partition.HOLD else ()
         placed, wanted = len(survey.record.holders), survey.spec.settings.copies
-        if placed < wanted:
+        cluster = self._node.cluster
+        others = [cluster.room(node) for node in {*self._alive, *cluster.away()} - {home}]
+        if placed < min(wanted, sum(room is None or not room.only_votes for room in others)):
             declined = {} if survey.home is None else survey.home.declined
             reasons = sorted(f"{self.names(node)}: {reason}" for node, reason in declined.items())
-            is_full = survey.record.holders.issuperset(node for node in self._alive if node != home)
-            other = "no other node is up" if is_full else "no other node that accepts replicas could run the service"
+            free = (cluster.room(node) for node in self._alive if node != home and node not in survey.record.holders)
+            is_full = all(room is not None and room.only_votes for room in free)
+            other = (
+                "the other hosts are down" if is_full else "no other node that accepts replicas could run the service"
+            )
             found.append(f"{placed} of {wanted} copies: {'; '.join(reasons) or other}")
-        if survey.spec.mode is Partition.FAILOVER and len(survey.record.all_voters) == 1 and len(survey.reports) < 3:
-            found.append("it cannot fail over until the cluster has three nodes that are up and not drained")
         return found
+
+    def _lack_of_voters(self, survey: Survey) -> list[str]:
+        is_wanted = survey.spec is not None and survey.is_active and survey.spec.mode is Partition.FAILOVER
+        if is_wanted and len(survey.record.all_voters) == 1 and len(survey.reports) < 3:
+            return ["it cannot fail over until the cluster has three nodes that are up and not drained"]
+        return []
 
     def _held_on_broken_host(self, survey: Survey) -> Iterator[str]:
         home, here, state = survey.record.home, self._node, self._state

@@ -13,6 +13,7 @@ from functools import partial
 from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.health.group_health import GroupHealth
+from gary.core.deployments.health.zone_risks import zone_risks
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
@@ -119,6 +120,7 @@ def problems(
         *_of_jobs(state, view),
         *_of_updates(state),
         *_of_spread(state, assignments, names, relocations),
+        *_of_zones(state, view),
     )
     return list(dict.fromkeys(found))
 
@@ -314,6 +316,14 @@ def _of_spread(
         title = f"all {len(piles[name])} replicas of {state.name}/{name} run on {names(piles[name][0])}"
         cause, fix = "losing that host would stop them all at once", shell_command("run: gary rebalance {}", state.name)
         yield Problem("", ProblemCode.REPLICAS_NOT_SPREAD, cause, fix, title, name)
+
+
+def _of_zones(state: State, view: ClusterView) -> Iterator[Problem]:
+    for zone, excess in zone_risks(state, view):
+        name = f"zone {zone}" if zone else "the zone of the nodes without a zone label"
+        title = f"{state.name} would not survive the loss of {name}"
+        fix = "Gary adds a node in another zone; if this lasts, run 'gary doctor' on the hosts there"
+        yield Problem("", ProblemCode.DEPENDS_ON_ZONE, f"that zone has {excess}", fix, title)
 
 
 def on_one_node(promises: Iterable[Promise]) -> dict[str, list[NodeId]]:

@@ -386,8 +386,24 @@ def is_dispensable(state: State, view: ClusterView) -> bool:
     members = staying_members(state, view)
     runners = [node for node in members if state.runs_on(node) or node in entries]
     idle = [node for node in members if node not in runners]
-    witnesses = max(0, resilience(state, view) - len(runners))
-    return view.node in rendezvous(WITNESS, idle)[witnesses:]
+    wanted, zones = resilience(state, view), view.zones
+    needs_other_zone = wanted > 1 and zones.with_all(runners) is not None and zones.with_all(members) is None
+    witnesses = max(int(needs_other_zone), wanted - len(runners))
+    return view.node in zones.spread(runners, rendezvous(WITNESS, idle), len(runners) + witnesses - 1)[witnesses:]
+
+
+def zone_with_all_members(state: State, view: ClusterView) -> str | None:
+    """Return the zone whose loss would lose the document, although it has enough members and asks for several."""
+    if not view.zones.are_several:
+        return None
+    members = live_members(state, view)
+    return view.zones.with_all(members) if len(members) >= resilience(state, view) > 1 else None
+
+
+def nodes_outside(view: ClusterView, zone: str) -> list[NodeId]:
+    """Return the nodes in other zones that could store the document, sorted."""
+    zones, excluded = view.zones, view.draining | view.behind | view.unwritable
+    return sorted(node for node in view.alive if node not in excluded and zones.of(node) != zone and zones.room(node))
 
 
 def failover_order(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:

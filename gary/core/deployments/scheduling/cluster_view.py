@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.spec import Service
@@ -66,6 +67,7 @@ class ClusterView:
     cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
     answering: frozenset[NodeId] = frozenset()
     unwatched: frozenset[NodeId] = frozenset()
+    zones: Zones = field(default=NO_ZONES, compare=False, repr=False)
 
     @property
     def unwritable(self) -> frozenset[NodeId]:

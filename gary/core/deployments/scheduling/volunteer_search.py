@@ -15,6 +15,7 @@ import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from gary import formats
 from gary.core.deployments.data.data_places import stored_data
@@ -28,11 +29,14 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     current_assignments,
+    failover_order,
     live_members,
     live_promises,
+    nodes_outside,
     resilience,
     staying_members,
     witnesses_needed,
+    zone_with_all_members,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.data_affinity import declares_data, prefers_home
@@ -53,6 +57,7 @@ from gary.core.deployments.scheduling.placement import (
     unsuitable,
 )
 from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
+from gary.core.deployments.scheduling.zones import SEARCH_INTERVAL_S, STEADY_S, ZoneSearch
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
@@ -131,6 +136,9 @@ class Recruitment:
         self._declined_invitations: dict[Slot, dict[NodeId, str]] = {}
         """For each slot, the reason that each invited node gave for declining it. The node is not invited again yet."""
         self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
+        self._zone_search = ZoneSearch()
+        self.needs_other_zone = False
+        """Whether all members are in one zone, and this one must add a witness elsewhere."""
 
     # Incoming messages
 
@@ -181,7 +189,7 @@ class Recruitment:
             return Placement()
         placement, look_at = self._step(state, view, current_assignments(state, view), draft, now)
         wake_up.by(look_at)
-        for invite in (self._invite_owners, self._invite_entries):
+        for invite in (self._invite_owners, self._invite_entries, self._invite_other_zone):
             invited, ask_at = invite(state, view, draft, now)
             wake_up.by(ask_at)
             placement = replace(placement, invited={**invited, **placement.invited})
@@ -259,6 +267,32 @@ class Recruitment:
             if node not in state.holders:
                 draft.invite(node)
         return self._await_answers(invited, due, now)
+
+    def _invite_other_zone(
+        self, state: State, view: ClusterView, draft: Draft, now: float
+    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
+        """Return a witness to invite because all members are in one zone, and when to call this again."""
+        zone = zone_with_all_members(state, view)
+        self.needs_other_zone = zone is not None and failover_order(state, view, "")[:1] == [view.node]
+        outside = nodes_outside(view, zone) if zone is not None and self.needs_other_zone else []
+        if not outside:
+            return {}, now + NOTHING_DUE_S
+        candidates = partial(rendezvous, self._deployment, outside)
+        if self._are_members_settled(state, view, now) and (
+            node := self._zone_search.choose(view.zones, candidates, now)
+        ):
+            if node not in state.holders:
+                draft.invite(node)
+            return self._await_answers([node], [node], now)
+        # Each deployment has its own interval, so that a zone that returns does not get all documents at once.
+        return {}, now + SEARCH_INTERVAL_S * (1 + self._node.idle_factor * random.Random(self._deployment).random())
+
+    def _are_members_settled(self, state: State, view: ClusterView, now: float) -> bool:
+        """Whether no member is about to join or to return."""
+        if self._call is not None or self._invited_until or not self._replication.is_synced:
+            return False
+        absent = (node for node in state.holders if node not in view.alive)
+        return all(now >= self._node.cluster.missing_since(node) + STEADY_S for node in absent)
 
     def _await_answers(
         self, invited: Sequence[NodeId], due: Sequence[NodeId], now: float

@@ -58,7 +58,7 @@ class Home:
     def __init__(
         self, group: Participant, lease: Lease, transfers: Transfers, all_homes: Callable[[], Iterable[Home]]
     ) -> None:
-        self.recruiting = Recruiting(group)
+        self.recruiting: Recruiting = Recruiting(group, lambda: (home.recruiting for home in all_homes()))
         self.resignation: Resignation = Resignation(
             group, lease, self, lambda: (home.resignation for home in all_homes())
         )

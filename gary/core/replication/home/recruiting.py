@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
 from gary.core.deployments.data.data_moves import services_of
-from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.assignment import live_members, nodes_outside
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.deployments.scheduling.suitability import assess
-from gary.core.failover.protocol import RENEW_S, Record, change_voters, revise
+from gary.core.deployments.scheduling.zones import Pauses, ZoneSearch
+from gary.core.failover.protocol import (
+    RENEW_S,
+    VOTERS_MAX,
+    VOTERS_PER_ZONE_MAX,
+    Record,
+    change_voters,
+    reaches_minimum,
+    revise,
+)
 from gary.core.failover.records import Kind
-from gary.core.replication.home.choices import VOTERS_MAX, VOTERS_MIN, choose_holders, choose_voters
+from gary.core.replication.home.choices import VOTERS_MIN, choose_holders, choose_voters
 from gary.core.replication.home.declined_nodes import DeclinedNodes
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
@@ -28,12 +38,19 @@ VOTER_LOST_S = 5.0
 """A voter is replaced or dropped after it has been down this long."""
 ALONE_S = 30.0
 """The same if that leaves too few voters. The home is then the only one, and the group cannot fail over."""
+JOIN_S = 30.0
+"""How long a node of another zone has to join the deployment, before the next one is invited to vote."""
+ZONE_COPIES_MAX = 2
+"""How many groups of one home send a first copy to another zone at once."""
 
 
 class Recruiting:
-    """``declined``: the nodes that could not keep a copy. ``witness``: see the entry."""
+    """``declined``: the nodes that could not keep a copy. ``witness``: see the entry.
 
-    def __init__(self, group: Participant) -> None:
+    ``of_all_groups()``: those of all groups on this node.
+    """
+
+    def __init__(self, group: Participant, of_all_groups: Callable[[], Iterable[Recruiting]]) -> None:
         self.declined = DeclinedNodes(group)
         self.witness = ""
         self._group = group
@@ -41,6 +58,15 @@ class Recruiting:
         self._down_since: dict[NodeId, float] = {}
         """The voters that are down. Time without a lease does not count, because the home may have been cut off."""
         self._asked_at: dict[NodeId, float] = {}
+        self._of_all_groups = of_all_groups
+        self._holder_search, self._voter_search = ZoneSearch(), ZoneSearch()
+        self._failed_voters = Pauses()
+
+    @property
+    def is_copying_to_other_zone(self) -> bool:
+        group, search = self._group, self._holder_search
+        report = group.report_of(search.newcomer, search.chosen_at)
+        return group.voter.is_home and search.newcomer in group.record.holders and not (report and report.newest)
 
     def advance(self, leased: Record | None, target: NodeId) -> None:
         """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
@@ -110,20 +136,50 @@ class Recruiting:
         if len(current - lost) < copies:
             self.declined.poll()
             group.wake(group.now + CHECK_S)
-        rooms = {node: cluster.room(node) for node in (group.here.node, *current, *candidates)}
-        zones = {node: room.zone for node, room in rooms.items() if room is not None}
+        if len(complete - lost) > copies and not self._is_newcomer_ready(complete):
+            complete.remove(self._holder_search.newcomer)
         chosen = choose_holders(
             current,
             copies,
             lost=lost,
             complete=complete,
             candidates=candidates,
-            zones=zones,
-            home_zone=zones[group.here.node],
+            zones=cluster.zones,
+            home=group.here.node,
             preferred=[target, *sorted(record.all_voters)],
             faulty={node for node in candidates if self._grade(node) >= Grade.FAULTY},
         )
-        return current | chosen | {target} if target else chosen
+        if target:
+            return current | chosen | {target}
+        is_settled = chosen == record.holders and len(chosen & complete - lost) == copies
+        return chosen | {node} if is_settled and (node := self._holder_in_other_zone()) else chosen
+
+    def _holder_in_other_zone(self) -> NodeId:
+        """Return a holder to add because all copies are in one zone, or an empty string."""
+        group, zones = self._group, self._group.here.cluster.zones
+        if (zone := zones.with_all([group.here.node, *group.record.holders])) is None:
+            return ""
+
+        def candidates() -> list[NodeId]:
+            if sum(each.is_copying_to_other_zone for each in self._of_all_groups()) >= ZONE_COPIES_MAX:
+                return []
+            return [node for node in self._candidates() if zones.of(node) != zone and self._grade(node) < Grade.FAULTY]
+
+        self.declined.poll()
+        return self._holder_search.choose(zones, candidates, group.now)
+
+    def _is_newcomer_ready(self, complete: set[NodeId]) -> bool:
+        """Whether the holder that was added for its zone could take over as well as one that it would replace.
+
+        It may have been a holder before an outage, and then its last report and its copy are old.
+        """
+        group, node = self._group, self._holder_search.newcomer
+        if node not in complete:
+            return True
+        report = group.report_of(node, self._holder_search.chosen_at)
+        worst = max(Grade.LIMITED, *(group.fitness(other).grade for other in complete - {node}))
+        is_recent = report is not None and reaches_minimum(group.record, report.newest)
+        return is_recent and group.fitness(node).grade <= worst
 
     def _candidates(self) -> list[NodeId]:
         """Return the nodes that could run the group. Those with copies of the application's other data come first."""
@@ -167,8 +223,19 @@ class Recruiting:
         failing = lost | group.unwritable_voters(known)
         # A new holder joins the deployment within moments, so no witness is chosen in its place.
         coming = [node for node in record.holders - lost - leaving if node not in usable and group.is_staying(node)]
+        zones, unsteady = group.here.cluster.zones, self._unsteady(usable, lost)
+        choose = partial(
+            choose_voters,
+            home,
+            current,
+            holders=record.holders,
+            target=target,
+            failing=failing,
+            zones=zones,
+            unsteady=unsteady,
+        )
         if len({home, *usable, *coming} - failing) >= VOTERS_MAX:
-            self.witness = ""
+            self.witness = self._voter_in_other_zone([*usable, *sorted(coming)], choose)
         elif not group.is_staying(self.witness) or self.witness in (*usable, *coming, *leaving):
             self.witness = next((node for node in self._others() if node not in (*usable, *coming, *leaving)), "")
         if 1 + len(usable) < VOTERS_MIN:
@@ -176,10 +243,34 @@ class Recruiting:
             is_urgent = not record.has_half([home, *filter(group.is_staying, current)]) and group.is_staying(home)
             if has_left or is_urgent or any(group.is_due(since + ALONE_S) for since in self._down_since.values()):
                 return frozenset({home})  # Two voters cannot fail over.
-        choose = partial(choose_voters, home, current, holders=record.holders, target=target, failing=failing)
         if len(record.voters) > 1 or choose(usable) == current:
             return current | {home}
         return choose(self._answering(usable, current))
+
+    def _unsteady(self, nodes: list[NodeId], lost: set[NodeId]) -> set[NodeId]:
+        """Return the ``nodes`` that have recently been down, or have failed as voters."""
+        group, zones, failed = self._group, self._group.here.cluster.zones, self._failed_voters
+        if not zones.are_several:
+            return set()
+        for node in sorted(lost.intersection(nodes, group.record.all_voters)):
+            failed.add(node, group.now)
+        return {node for node in nodes if failed.has(node, group.now) or not zones.is_steady(node, group.now)}
+
+    def _voter_in_other_zone(self, known: list[NodeId], choose: Callable[[list[NodeId]], frozenset[NodeId]]) -> NodeId:
+        """Return a node to invite because one zone has too many of the best ``known`` voters, or an empty string."""
+        group, zones, search = self._group, self._group.here.cluster.zones, self._voter_search
+        if not zones.are_several or (zone := zones.with_more_than(VOTERS_PER_ZONE_MAX, choose(known))) is None:
+            return ""
+        if search.newcomer not in known and group.is_staying(search.newcomer) and group.now < search.chosen_at + JOIN_S:
+            return search.newcomer
+
+        def candidates() -> Iterator[NodeId]:
+            outside = rendezvous(group.deployment.id, nodes_outside(group.deployment.view(), zone))
+            return (
+                node for node in outside if node not in (group.here.node, *known) and node in choose([*known, node])
+            )
+
+        return search.choose(zones, candidates, group.now)
 
     def _answering(self, nodes: list[NodeId], current: frozenset[NodeId]) -> list[NodeId]:
         """Return the ``nodes`` that are voters or have just answered, and ask the others. Gossip learns deaths late."""
