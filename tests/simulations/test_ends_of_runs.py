@@ -4,20 +4,26 @@ import pytest
 
 from simulations.checkers.floating_addresses import AddressHolders
 from simulations.checkers.idle import WRITES_MAX, IdleActivity
+from simulations.run import REST_S, Run
 from simulations.scenarios.deployment_specs import specs_of
-from simulations.scenarios.model import Deployments
-from tests.simulations.found_seeds import prepare
+from simulations.scenarios.model import Deployments, Hosts, Scenario
 from tests.simulations.support import cluster_of, settled
 
 pytestmark = pytest.mark.long
 
 
 def test_a_run_is_not_idle_before_its_last_deploy_is_answered():
-    sets = ("deployments.0.address", "lan"), ("deployments.0.replicas", "1")
-    run = prepare("floating-address", 640208356, sets, without=set())
-    result = run.run_to_completion()
+    late = Deployments(replicas=1, volume="data", at_s=4.99)
+    run = Run(Scenario(for_s=5.0, hosts=(Hosts(3),), deployments=(late,)))
+    steps = run.steps()
+    next(now_s for now_s in steps if now_s > 4.25)
+    for host in run.cluster.hosts:
+        run.cluster.clock.after(0.4905, run.cluster.pause, host)
+        run.cluster.clock.after(3.0, run.cluster.resume, host)
+    list(steps)
+    result = run.report()
 
-    assert run.orders.given[-1].answered_s > result.formed_s + run.scenario.for_s + 1, "choose another seed"
+    assert 7.0 < run.orders.given[-1].answered_s - result.formed_s <= result.simulated_s - REST_S
     assert result.findings == []
 
 

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.deployments.data import data_gate
+from gary.core.known_directories import Change
 from tests.simulations.marked_cluster import Simulated
 from tests.volume_files import File
 from tests.volume_habits import UserSequence
-from tests.volume_sequences import HOSTS
+from tests.volume_sequences import HEALTHY_S, HOSTS
 
 pytestmark = pytest.mark.long
 
@@ -152,3 +154,30 @@ def test_a_service_that_mounts_its_data_again_returns_to_it():
     it.settle()
     assert it.host_of("db") != home
     assert deploy(it, PLAIN)[0] == home
+
+
+@pytest.mark.parametrize("file", [QUEUE, replace(PLAIN, renamed="store")], ids=["anonymous", "renamed"])
+def test_the_oracle_finds_a_start_on_a_pruned_volume_that_was_in_use(file, monkeypatch):
+    monkeypatch.setattr(data_gate, "compare", lambda *_, **__: Change.NONE)
+    it = UserSequence(Simulated())
+    home, other = deploy(it, replace(file, renamed=""))
+    if file.renamed:
+        remove(it)
+        it.rename(other, file)
+        it.settle()
+    it.wait(HEALTHY_S + 2)
+    it.stop(other)
+    it.settle()
+    it.prune(home, "accept")
+    it.start(other)
+    with pytest.raises(AssertionError, match="has no data"):
+        it.finish()
+
+
+def test_the_oracle_finds_a_false_alarm_after_a_prune_that_removed_nothing(monkeypatch):
+    it = UserSequence(Simulated())
+    it.prune(deploy(it, QUEUE)[0], "accept")
+    monkeypatch.setattr(data_gate, "compare", lambda *_, **__: Change.REPLACED)
+    it.wait(65)
+    with pytest.raises(AssertionError, match="nobody has touched"):
+        it.finish()
