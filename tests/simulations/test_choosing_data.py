@@ -13,6 +13,7 @@ from gary.runtime.base import ContainerState
 from gary.runtime.other_containers import OtherMount, OtherVolume
 from gary.spec import Mount, MountType, Partition, Spec, to_json
 from gary.spec.host_data import UNKNOWN
+from gary.spec.limits import CREATE_HOST_PATH
 from simulations.content.host_data import Run, mount_key
 from simulations.faults.replication import OFTEN
 from tests.simulations.support import asked, cluster_of, replace_with_release
@@ -20,6 +21,7 @@ from tests.simulations.test_from_compose import ANONYMOUS, DB, VOLUME, composed,
 from tests.simulations.test_upgrading_gary import change
 
 DIRECTORY = Mount(MountType.BIND, "/srv/shop/data", "/data", beside="data")
+PATH = Mount(MountType.BIND, "/srv/shop/data", "/data", flags=(CREATE_HOST_PATH,))
 NAMED = replace(VOLUME, external_name="shop_data")
 long, soak = pytest.mark.long, pytest.mark.soak
 
@@ -299,3 +301,16 @@ def test_a_key_with_the_role_deploy_learns_nothing_of_other_data_and_cannot_choo
         plan("shop")
     with pytest.raises(CommandError, match="needs the role admin"):
         plan("shop", use_data=[world.third.name])
+
+
+@pytest.mark.parametrize("mount", [PATH, pytest.param(NAMED, marks=long)])
+@pytest.mark.parametrize("replicate", [None, pytest.param(OFTEN, marks=long)])
+def test_a_new_name_that_only_reads_the_data_stays_with_it(mount, replicate):
+    world = World(mount)
+    world.deploy("shop", "shop", replicate, at=world.third)
+    world.remove()
+    world.mount = replace(mount, read_only=True)
+    assert "db starts on" in world.deploy("new", "new")
+    assert world.marks() == ["shop", "new"]
+    with pytest.raises(CommandError, match="only mounted read-only"):
+        world.move("new")

@@ -20,7 +20,7 @@ from gary.core.commands.deploy.deploy_host_check import host_warnings
 from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.mounts.carry_over import (
-    only_read_volumes,
+    newly_read_data,
     services_with_new_data,
     with_host_paths,
     writable_relative_mounts,
@@ -129,7 +129,7 @@ async def _plan_data(
     """Plan the mounts. If there is new data, first search the hosts for what the application has outside Gary."""
     id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
     seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
-    has_new_data = services_with_new_data(state, spec) or only_read_volumes(spec) - only_read_volumes(state.spec)
+    has_new_data = services_with_new_data(state, spec) or any(newly_read_data(state, spec, s) for s in spec.services)
     if command["use_data"] and not has_new_data:
         seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
     if not has_new_data and not command.has_flag("take_over"):

@@ -35,6 +35,7 @@ class Wanted:
     mount: Mount
     names: tuple[str, ...]
     anonymous: str = ""
+    is_only_read: bool = False
 
 
 @dataclass(frozen=True, slots=True)

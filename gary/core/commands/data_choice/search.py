@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from gary import operations as ops
 from gary.core.commands.command import Command
 from gary.core.commands.data_choice.choice import Chooser, Unit, Wanted
-from gary.core.commands.data_choice.copies import Findings, copies_of
+from gary.core.commands.data_choice.copies import Copy, Findings, copies_of
 from gary.core.commands.data_choice.reports import Report, Sought, read_report
-from gary.core.commands.mounts.carry_over import is_plain_volume, new_data
+from gary.core.commands.mounts.carry_over import is_plain_volume, new_data, newly_read_data
 from gary.core.commands.mounts.existing_data import can_run, replicas_by_services
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import SALT_SIZE_BYTES, PathSearchResult
@@ -98,13 +98,16 @@ def _units(
     for names in together:
         services, wanted = [coming.services[name] for name in sorted(names)], dict[str, Wanted]()
         slots = [slot for slot in (take_over.replaced if take_over else ()) if service_of(slot) in names]
-        for service, mount in ((each, m) for each in filter(has_home, services) for m in new_data(state, each)):
+        written = [(each, mount) for each in filter(has_home, services) for mount in new_data(state, each)]
+        read = [(each, mount) for each in services for mount in newly_read_data(state, spec, each)]
+        for service, mount in (*written, *read):
             # ``initial_contents`` compares a single file with the user's own.
             is_upload = mount.imprint.startswith(FILE) and mount.beside in paths.former and not slots
             is_known = bool(state.locations.claims_to((source_of(mount),), "1"))
             if (host_path_of(mount) or mount.is_external or is_plain_volume(mount)) and not is_upload and not is_known:
                 name, former = place_of(spec.name, mount)[1], paths.former.get(mount.beside, set())
-                wanted.setdefault(name, Wanted(service.name, mount, (name, *sorted(former - {name}))))
+                places = (name, *sorted(former - {name}))
+                wanted.setdefault(name, Wanted(service.name, mount, places, is_only_read=(service, mount) in read))
         for slot in slots:
             assert take_over is not None
             for target, name in take_over.anonymous_volumes_of(slot).items():
@@ -115,7 +118,16 @@ def _units(
 
 
 def _with_copies(units: Sequence[Unit], found: Findings) -> list[Unit]:
-    return [replace(u, copies={each: copies_of(found, each.names, u.can_run) for each in u.copies}) for u in units]
+    return [replace(u, copies={each: _copies(found, u, each) for each in u.copies}) for u in units]
+
+
+def _copies(found: Findings, unit: Unit, wanted: Wanted) -> list[Copy]:
+    """What is only read may be on every host on purpose. It needs a choice if a removed application has written it."""
+    copies = copies_of(found, wanted.names, unit.can_run)
+    if not wanted.is_only_read:
+        return copies
+    is_inherited = any(copy.owner not in ("", found.own) for copy in copies)
+    return copies if is_inherited and not any(copy.is_deployed for copy in copies) else []
 
 
 def _needs_measuring(unit: Unit, own: str) -> bool:

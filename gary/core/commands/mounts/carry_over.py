@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.data.data_places import stored_data
+from gary.core.deployments.data.volume_locations import overlaps
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import service_of
 from gary.runtime.base import volume_name
@@ -57,6 +58,14 @@ def new_data(state: State, service: Service) -> list[Mount]:
     before = [mount for each in state.services.values() for mount in written_data(each)]
     known, relative = set(map(source_of, before)), {mount.beside for mount in before if mount.beside}
     return [mount for mount in written_data(service) if source_of(mount) not in known and mount.beside not in relative]
+
+
+def newly_read_data(state: State, spec: Spec, service: Service) -> list[Mount]:
+    """Return the mounts through which ``service`` begins to read a volume or path that no service writes."""
+    read = set(specs.sources(service, read_only=True)) if service.mode is Mode.REPLICATED else set()
+    read.difference_update(*(specs.sources(each, read_only=True) for each in state.services.values() if read))
+    written = [source for each in spec.services if read for source in specs.sources(each)]
+    return [mount for mount in service.mounts if source_of(mount) in read and not overlaps([source_of(mount)], written)]
 
 
 def services_with_new_data(state: State, spec: Spec) -> list[Service]:
