@@ -55,7 +55,9 @@ def remove(
 
 
 def _notes(app: str, answer: Answer) -> Iterator[str]:
-    """Say how to reach the data that Docker Compose would not find."""
+    """Say where the data is, and how to reach what Docker Compose would not find."""
+    for row in answer.get("kept_data", ()):
+        yield from wrapped(f"data kept on {row['node_name']}: {', '.join(row['names'])}")
     export, hosts = shell_command("gary export-data {}", app), answer.get("data_hosts", ())
     if answer.get("has_replicated_data"):
         yield from wrapped(f"its replicated data is kept; before you use it with Docker Compose, run: {export}")

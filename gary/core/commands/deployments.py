@@ -44,7 +44,7 @@ from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.chosen_locations import record_locations, with_locations
-from gary.core.deployments.data.data_places import stored_data, with_retained
+from gary.core.deployments.data.data_places import newest_data, stored_data, with_retained
 from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.data.replicated_groups import replicated_slots
@@ -363,7 +363,9 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
         draft.remove(instance)
     await save(here, command, deployment, draft)
     homes = sorted({here.cluster.display_name(home.node) for home in stored_data(state).values()})
-    return {"removed": name, "has_replicated_data": bool(replicated_slots(state)), "data_hosts": homes}
+    kept = [{"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()]
+    is_replicated = bool(replicated_slots(state))
+    return {"removed": name, "has_replicated_data": is_replicated, "data_hosts": homes, "kept_data": kept}
 
 
 async def network(here: CommandedNode, command: Command, deployment: Deployment) -> Json:

@@ -42,3 +42,8 @@ def test_the_wait_can_be_cut_short(agent: AgentDouble, commands: PreparedCommand
     result = gary(agent, "remove", "shop", flag)
     assert (result.exit_code, result.stdout) == (0, "removed shop\n")
     assert message in result.stderr
+
+
+def test_the_kept_data_is_listed(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"remove": {"removed": "shop", "kept_data": [{"node_name": "b", "names": ["/srv/a", "data"]}]}}
+    assert gary(agent, "remove", "shop", "--detach").stderr == "data kept on b: /srv/a, data\n"

@@ -33,7 +33,7 @@ from gary.core.failover.records import SavedGroup, Stage, encode_record
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import DataUsage, InspectData, InspectedData, SurveyEngine
 from gary.core.io.snapshot_requests import OpenStore, anonymous_volumes_of
-from gary.core.path_search import HashedPath, Search, salted_hash
+from gary.core.path_search import HashedPath, Search, salted_hash, trail
 from gary.data.base import DataKind, DataMount
 from gary.data.snapshots import Store
 from gary.identity import DeploymentId, index_of, service_of
@@ -176,7 +176,14 @@ class _Search:
                     for word in matching
                     if (source := sources[word]).startswith("/") or name
                 ]
+            found += self._nested({source for home in homes for source in home.sources}) if words else ()
         return found
+
+    def _nested(self, sources: Iterable[str]) -> Iterator[Similar]:
+        """Yield the paths that are inside or around a sought one."""
+        for path in sorted(source for source in sources if source.startswith("/")):
+            word, parents = self._hash(path), trail(self._salt, path)[:-1]
+            yield from (Similar(s.word, "", path) for s in self._sought if s.word in parents or word in s.trail[:-1])
 
     async def _name_of(self, id: DeploymentId) -> str:
         """Return the name of a removed application, if one of its stores or volumes still tells it."""

@@ -80,7 +80,10 @@ class Anonymous:
 
 @dataclass(frozen=True, slots=True)
 class Similar:
-    """Data that a removed application, if its name is known, had in the same service and under the same key."""
+    """Data that a removed application, if its name is known, had in the same service and under the same key.
+
+    If ``word`` is that of a sought path, the data is inside or around that path instead.
+    """
 
     word: str
     application: str

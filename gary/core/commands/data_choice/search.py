@@ -27,7 +27,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, next_clock, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Spec, SpecError, has_home
-from gary.spec.host_data import FILE, host_path_of, relative_path_suffix, source_of
+from gary.spec.host_data import FILE, host_path_of, is_anonymous, relative_path_suffix, source_of
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
@@ -64,7 +64,18 @@ async def choose_data(
         plan.ends_groups = any(each.owner == found.own for report in found.reports.values() for each in report.stored)
     if state.spec is None and take_over is None:
         plan.warnings += search.similar_data(units, is_dry_run=command.has_flag("dry_run"))
+        if any(copy.owner not in ("", found.own) for unit in units for _, copy in unit.current()):
+            _report_anonymous(spec, plan)
     plan.warnings += search.unsearched(hosts)
+
+
+def _report_anonymous(spec: Spec, plan: MountPlan) -> None:
+    """Say that anonymous volumes do not follow a new name. Those that an image declares are not known yet."""
+    known = [f"{mount.target} of {each.name}" for each in spec.services for mount in filter(is_anonymous, each.mounts)]
+    (plan.warnings if known else plan.notes).append(
+        f"{spec.name} does not get the removed application's anonymous volumes ({', '.join(known) or 'if it had any'})"
+        "; 'gary export-data' with its name prints the lines that add them to the file"
+    )
 
 
 async def export_chosen(here: CommandedNode, application: str, plan: MountPlan) -> None:
@@ -211,9 +222,16 @@ class _Search:
     def similar_data(self, units: Sequence[Unit], *, is_dry_run: bool) -> Iterator[str]:
         """Yield a warning for each mount that starts without the data that a removed application had in its place."""
         new = {self._key_of(w): w for unit in units for w in unit.copies if w not in dict(unit.current())}
+        by_path = {salted_hash(self._salt, wanted.names[0]): wanted for wanted in new.values()}
         first = "" if is_dry_run else f"run '{shell_command('gary remove {}', self._application)}', and then "
         for node, report in sorted(self._reports.items()):
             for each in report.similar:
+                if (nested := by_path.get(each.word)) and each.name not in self._wanted:
+                    yield (
+                        f"{nested.service} mounts {nested.names[0]}, and may start without {each.name}, which a "
+                        f"removed application has left on {self._node.cluster.display_name(node)}; to use that data, "
+                        f"{first}mount exactly that path in the first deploy"
+                    )
                 if (wanted := new.get(each.word)) is None or each.name in wanted.names:
                     continue
                 owner = f"the removed application {each.application}" if each.application else "a removed application"

@@ -106,7 +106,8 @@ async def answer(here: CommandedNode, command: Command) -> Json:
     volumes = [
         replace(each, deployment="")
         for each in sorted(survey.volumes, key=is_other_project)
-        if not is_own(each) and (is_known(each.name) or is_known(each.key))
+        # The name of a volume that Gary has created would reveal its application (rule 2).
+        if not is_own(each) and (is_known(each.name) or (is_known(each.key) and not each.deployment))
     ]
     return asdict(EngineSurvey(tuple(containers[:REPORTED_MAX]), tuple(volumes[:REPORTED_MAX])))
 

@@ -72,6 +72,17 @@ def data_names(state: State, slot: Slot, sources: Iterable[str]) -> list[str]:
     return [*sources, *(["anonymous volumes"] if slot in state.bound_by_adoption else [])]
 
 
+def newest_data(state: State) -> dict[NodeId, list[str]]:
+    """Return the volumes and paths whose newest data each node has, as users see them."""
+    running = ((p.slot, p.node) for own in state.active_promises.values() for p in own if p.has_anonymous_data)
+    places = {(claim.node, claim.name) for claim in state.locations.newest() if claim.node}
+    places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *state.stopped_on.items())}
+    found: dict[NodeId, list[str]] = {}
+    for node, name in sorted(places):
+        found.setdefault(node, []).append(name)
+    return found
+
+
 def all_copies(state: State) -> tuple[StoredData, ...]:
     """Return all data that slots have ever written, including the copies that moves and releases have left behind."""
     return state.homes
