@@ -20,7 +20,7 @@ from gary.core.commands.deploy.deploy_host_check import host_warnings
 from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.mounts.carry_over import (
-    only_read_volumes,
+    newly_read_data,
     services_with_new_data,
     with_host_paths,
     writable_relative_mounts,
@@ -44,7 +44,7 @@ from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.chosen_locations import record_locations, with_locations
-from gary.core.deployments.data.data_places import stored_data, with_retained
+from gary.core.deployments.data.data_places import newest_data, stored_data, with_retained
 from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.data.replicated_groups import replicated_slots
@@ -129,7 +129,7 @@ async def _plan_data(
     """Plan the mounts. If there is new data, first search the hosts for what the application has outside Gary."""
     id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
     seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
-    has_new_data = services_with_new_data(state, spec) or only_read_volumes(spec) - only_read_volumes(state.spec)
+    has_new_data = services_with_new_data(state, spec) or any(newly_read_data(state, spec, s) for s in spec.services)
     if command["use_data"] and not has_new_data:
         seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
     if not has_new_data and not command.has_flag("take_over"):
@@ -363,7 +363,9 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
         draft.remove(instance)
     await save(here, command, deployment, draft)
     homes = sorted({here.cluster.display_name(home.node) for home in stored_data(state).values()})
-    return {"removed": name, "has_replicated_data": bool(replicated_slots(state)), "data_hosts": homes}
+    kept = [{"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()]
+    is_replicated = bool(replicated_slots(state))
+    return {"removed": name, "has_replicated_data": is_replicated, "data_hosts": homes, "kept_data": kept}
 
 
 async def network(here: CommandedNode, command: Command, deployment: Deployment) -> Json:

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from gary import operations as ops
 from gary.core.commands.command import Command
 from gary.core.commands.data_choice.choice import Chooser, Unit, Wanted
-from gary.core.commands.data_choice.copies import Findings, copies_of
+from gary.core.commands.data_choice.copies import Copy, Findings, copies_of
 from gary.core.commands.data_choice.reports import Report, Sought, read_report
-from gary.core.commands.mounts.carry_over import is_plain_volume, new_data
+from gary.core.commands.mounts.carry_over import is_plain_volume, new_data, newly_read_data
 from gary.core.commands.mounts.existing_data import can_run, replicas_by_services
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import SALT_SIZE_BYTES, PathSearchResult
@@ -27,7 +27,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, next_clock, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Spec, SpecError, has_home
-from gary.spec.host_data import FILE, host_path_of, relative_path_suffix, source_of
+from gary.spec.host_data import FILE, host_path_of, is_anonymous, relative_path_suffix, source_of
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
@@ -64,7 +64,18 @@ async def choose_data(
         plan.ends_groups = any(each.owner == found.own for report in found.reports.values() for each in report.stored)
     if state.spec is None and take_over is None:
         plan.warnings += search.similar_data(units, is_dry_run=command.has_flag("dry_run"))
+        if any(copy.owner not in ("", found.own) for unit in units for _, copy in unit.current()):
+            _report_anonymous(spec, plan)
     plan.warnings += search.unsearched(hosts)
+
+
+def _report_anonymous(spec: Spec, plan: MountPlan) -> None:
+    """Say that anonymous volumes do not follow a new name. Those that an image declares are not known yet."""
+    known = [f"{mount.target} of {each.name}" for each in spec.services for mount in filter(is_anonymous, each.mounts)]
+    (plan.warnings if known else plan.notes).append(
+        f"{spec.name} does not get the removed application's anonymous volumes ({', '.join(known) or 'if it had any'})"
+        "; 'gary export-data' with its name prints the lines that add them to the file"
+    )
 
 
 async def export_chosen(here: CommandedNode, application: str, plan: MountPlan) -> None:
@@ -98,13 +109,16 @@ def _units(
     for names in together:
         services, wanted = [coming.services[name] for name in sorted(names)], dict[str, Wanted]()
         slots = [slot for slot in (take_over.replaced if take_over else ()) if service_of(slot) in names]
-        for service, mount in ((each, m) for each in filter(has_home, services) for m in new_data(state, each)):
+        written = [(each, mount) for each in filter(has_home, services) for mount in new_data(state, each)]
+        read = [(each, mount) for each in services for mount in newly_read_data(state, spec, each)]
+        for service, mount in (*written, *read):
             # ``initial_contents`` compares a single file with the user's own.
             is_upload = mount.imprint.startswith(FILE) and mount.beside in paths.former and not slots
             is_known = bool(state.locations.claims_to((source_of(mount),), "1"))
             if (host_path_of(mount) or mount.is_external or is_plain_volume(mount)) and not is_upload and not is_known:
                 name, former = place_of(spec.name, mount)[1], paths.former.get(mount.beside, set())
-                wanted.setdefault(name, Wanted(service.name, mount, (name, *sorted(former - {name}))))
+                places = (name, *sorted(former - {name}))
+                wanted.setdefault(name, Wanted(service.name, mount, places, is_only_read=(service, mount) in read))
         for slot in slots:
             assert take_over is not None
             for target, name in take_over.anonymous_volumes_of(slot).items():
@@ -115,7 +129,16 @@ def _units(
 
 
 def _with_copies(units: Sequence[Unit], found: Findings) -> list[Unit]:
-    return [replace(u, copies={each: copies_of(found, each.names, u.can_run) for each in u.copies}) for u in units]
+    return [replace(u, copies={each: _copies(found, u, each) for each in u.copies}) for u in units]
+
+
+def _copies(found: Findings, unit: Unit, wanted: Wanted) -> list[Copy]:
+    """What is only read may be on every host on purpose. It needs a choice if a removed application has written it."""
+    copies = copies_of(found, wanted.names, unit.can_run)
+    if not wanted.is_only_read:
+        return copies
+    is_inherited = any(copy.owner not in ("", found.own) for copy in copies)
+    return copies if is_inherited and not any(copy.is_deployed for copy in copies) else []
 
 
 def _needs_measuring(unit: Unit, own: str) -> bool:
@@ -199,9 +222,16 @@ class _Search:
     def similar_data(self, units: Sequence[Unit], *, is_dry_run: bool) -> Iterator[str]:
         """Yield a warning for each mount that starts without the data that a removed application had in its place."""
         new = {self._key_of(w): w for unit in units for w in unit.copies if w not in dict(unit.current())}
+        by_path = {salted_hash(self._salt, wanted.names[0]): wanted for wanted in new.values()}
         first = "" if is_dry_run else f"run '{shell_command('gary remove {}', self._application)}', and then "
         for node, report in sorted(self._reports.items()):
             for each in report.similar:
+                if (nested := by_path.get(each.word)) and each.name not in self._wanted:
+                    yield (
+                        f"{nested.service} mounts {nested.names[0]}, and may start without {each.name}, which a "
+                        f"removed application has left on {self._node.cluster.display_name(node)}; to use that data, "
+                        f"{first}mount exactly that path in the first deploy"
+                    )
                 if (wanted := new.get(each.word)) is None or each.name in wanted.names:
                     continue
                 owner = f"the removed application {each.application}" if each.application else "a removed application"
