@@ -23,6 +23,7 @@ class ProblemCode(StrEnum):
     DATA_MISSING = "data_missing"
     DATA_REPLACED = "data_replaced"
     DATA_LEFT_BEHIND = "data_left_behind"
+    DATA_IGNORED = "data_ignored"
     DATA_NOT_REPLICATED = "data_not_replicated"
     DATA_UNREACHABLE = "data_unreachable"
     SECOND_INSTANCE = "second_instance"
@@ -68,6 +69,7 @@ _KINDS: dict[str, ProblemKind] = {
     # Only the operator knows whether the former data mattered, and says so with ``gary accept``.
     ProblemCode.DATA_REPLACED: ProblemKind(degrades=False, is_warning=True, check="data"),
     ProblemCode.DATA_LEFT_BEHIND: ProblemKind(degrades=False, is_warning=True, check="data"),
+    ProblemCode.DATA_IGNORED: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
     # These say what an operator can do about a replica that has one of the problems above.
     ProblemCode.DATA_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="data"),
     ProblemCode.PROMOTION_NEEDED: ProblemKind(degrades=False, is_warning=True, check="replication"),

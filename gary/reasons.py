@@ -125,7 +125,9 @@ def waiting_for(awaited: str) -> str:
 
 
 def update_waiting(reason: str) -> str:
-    """Turn a reason made by ``waiting_for`` into the reason of a running container whose update waits."""
+    """Turn the reason why a start waits into the reason of a running container whose update waits."""
+    if not reason.startswith(frozen_text.WAITING):
+        return f"the update is delayed: {reason}"
     return frozen_text.UPDATE_WAITING + reason.removeprefix(frozen_text.WAITING)
 
 

@@ -40,7 +40,11 @@ class DirectoryInspector:
         found = {mount: each for mount, each in zip(places, await asyncio.gather(*reads), strict=True) if each}
         # This comes last, because an import completes its copy before it removes the original.
         replicated = await self._data.live.having(request.stores, found) if request.stores else ()
-        return {mount: each for mount, each in found.items() if mount not in replicated}
+        return {
+            mount: replace(each, is_replicated=mount in replicated)
+            for mount, each in found.items()
+            if mount not in replicated or mount.kind is DataKind.PATH
+        }
 
     async def _volumes(self, request: InspectDirectories) -> Mapping[DataMount, VolumePath]:
         names = [mount.name for mount in request.mounts if mount.kind is DataKind.VOLUME]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary.core.io.directory_requests import Contents, Directory, InspectDirectories
 from gary.data.base import DataKind, DataMount
 from gary.runtime.base import ContainerState
@@ -15,9 +17,11 @@ def inspect_directories(host: Host, request: InspectDirectories, now: float) -> 
     keys = {mount: key_of(request.deployment, mount) for mount in (*request.mounts, *anonymous)}
     trees = filter(None, map(host.data.live, request.stores))
     replicated = [root for tree in trees for root in (*tree.contents, *tree.imprints)]
-    return {
-        mount: _directory(host, key) for mount, key in keys.items() if not any(is_within(key, r) for r in replicated)
+    found = {
+        mount: replace(_directory(host, key), is_replicated=any(is_within(key, root) for root in replicated))
+        for mount, key in keys.items()
     }
+    return {mount: each for mount, each in found.items() if not each.is_replicated or mount.kind is DataKind.PATH}
 
 
 def _anonymous_mounts(host: Host, request: InspectDirectories, slot: str, now: float) -> list[DataMount]:

@@ -74,6 +74,12 @@ def test_a_take_over_after_a_trial_needs_a_choice_and_keeps_both(hosts: Cluster)
         assert shop.mark("gary") == ["compose gary"] * 3
         assert shop.kept(said) == ["trial"] * 2
 
+        assert "does not use a directory" not in host.agent.run("status", "shop").output
+        host.agent.gary("stop", "shop")
+        host.docker("run", "--rm", "--network=none", f"-v{shop.file.parent}/files:/to", IMAGE, "touch", "/to/restored")
+        host.agent.gary("start", "shop")
+        hosts.eventually(lambda: "data_ignored" in str(host.agent.gary("status", "shop")), 30.0, "a warning")
+
 
 @pytest.mark.soak
 def test_the_chosen_trial_follows_its_application_to_another_name_and_back(hosts: Cluster) -> None:

@@ -103,3 +103,7 @@ def test_deploy_keeps_waiting_by_the_reason_code_and_derives_it_for_older_agents
     watch = DeployWatch(1, timeout_s=1000.0, now=0.0)
     watch.judge(status, 0.0)
     assert watch.judge(status, STALL_TIMEOUT_S) is progress
+
+
+def test_the_delay_of_an_update_may_be_a_whole_sentence() -> None:
+    assert reasons.update_waiting("its data is elsewhere") == "the update is delayed: its data is elsewhere"

@@ -12,7 +12,7 @@ from gary.errors import CommandError
 from gary.runtime.base import ContainerState
 from gary.runtime.other_containers import OtherMount, OtherVolume
 from gary.spec import Mount, MountType, Partition, Spec, to_json
-from gary.spec.host_data import UNKNOWN
+from gary.spec.host_data import EMPTY, UNKNOWN
 from gary.spec.limits import CREATE_HOST_PATH
 from simulations.content.host_data import Run, mount_key
 from simulations.faults.replication import OFTEN
@@ -314,3 +314,67 @@ def test_a_new_name_that_only_reads_the_data_stays_with_it(mount, replicate):
     assert world.marks() == ["shop", "new"]
     with pytest.raises(CommandError, match="only mounted read-only"):
         world.move("new")
+
+
+@long
+@pytest.mark.parametrize("source", ["/srv/shop", "/srv/shop/data/db"])
+def test_a_new_name_is_told_of_data_inside_or_around_its_path(source):
+    world = World(PATH)
+    world.deploy("shop", at=world.third)
+    world.remove()
+    world.mount = replace(PATH, source=source)
+    plan = world.ask("deploy", spec=to_json(world.spec("new")), dry_run=True)
+    assert f"without /srv/shop/data, which a removed application has left on {world.third.name}" in str(plan)
+
+
+def test_a_removal_lists_the_kept_data_and_a_new_name_is_told_that_anonymous_volumes_stay_behind():
+    world = World(NAMED, Mount(MountType.VOLUME, "", "/bare"))
+    world.deploy("shop", at=world.third)
+    kept = world.ask("remove", app="shop")["kept_data"]
+    assert kept == [{"node_name": world.third.name, "names": ["data", "the anonymous volumes of db/1"]}]
+    world.cluster.run(8.0)
+    plan = world.ask("deploy", spec=to_json(world.spec("new")), dry_run=True, use_data=[world.third.name])
+    assert "anonymous volumes (/bare of db)" in str(plan["warnings"])
+
+
+def test_a_deploy_does_not_name_another_application_for_the_key_of_its_volume():
+    world = World()
+    world.third.projects.volumes = [OtherVolume("blog_data", "blog", "data", deployment="b" * 32)]
+    assert "blog" not in str(world.ask("deploy", spec=to_json(world.spec()), dry_run=True))
+
+
+@long
+def test_the_copies_from_before_an_export_are_not_blamed_on_a_failover():
+    world = World()
+    world.deploy("first", "shop", OFTEN)
+    world.remove()
+    world.ask("export_data", application="shop")
+    world.deploy("second", "shop", OFTEN)
+    said = str(world.ask("snapshots", app="shop", slot="db/1"))
+    assert "earlier data that the service no longer uses" in said
+    assert "lost out" not in said
+
+
+@long
+def test_a_directory_that_appears_at_a_replicated_path_is_reported():
+    world = World(mount := DIRECTORY)
+    world.deploy("gary", "shop", OFTEN)
+    files = world.host().files.own
+
+    def after(*operations):
+        for operation in operations:
+            world.ask(operation, app="shop")
+            world.cluster.run(6.0)
+        problems = world.ask("status", app="shop").get("other_problems", ())
+        return " ".join(each["cause"] for each in problems if each["code"] == "data_ignored")
+
+    assert not after("stop", "start")
+    files[mount.source] = EMPTY
+    world.cluster.run(65.0)
+    assert "created the empty directory /srv/shop/data" in after()
+    world.ask("accept", app="shop", slot="db/1")
+    assert not after("stop")
+    files[mount.source] = UNKNOWN
+    assert "put files into /srv/shop/data" in after("start")
+    del files[mount.source]
+    assert not after("stop")

@@ -43,6 +43,7 @@ def _has_no_section(row: Answer) -> bool:
         ProblemCode.SECOND_INSTANCE_SUSPECTED,
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,
+        ProblemCode.DATA_IGNORED,
     )
 
 

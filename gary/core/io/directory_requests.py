@@ -34,6 +34,7 @@ class Directory:
     - ``path``: where it is, or would be, without links. ``disk``: the mount point of the file system there.
     - ``identity``: tells it from any other directory, also after a reboot. It is empty if the agent cannot read it.
     - ``volume``: the engine's name of an anonymous volume.
+    - ``is_replicated``: services get this host path from a store's live data, and not from here.
     """
 
     contents: Contents
@@ -41,6 +42,7 @@ class Directory:
     disk: str = ""
     identity: str = ""
     volume: str = ""
+    is_replicated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +52,8 @@ class InspectDirectories(IoRequest[Mapping[DataMount, Directory]]):
     ``anonymous``: the volumes that each slot is known to have, by mount path. If the engine no longer knows that one
     of them is the slot's, it is told again. ``awaited``: the former identity of each directory that has been missing.
 
-    The result omits what needs no check: data in the live data of ``stores``, in memory or behind a volume driver,
-    and anonymous volumes that the slot's running container does not mount.
+    The result omits what needs no check: volumes in the live data of ``stores``, data in memory or behind a volume
+    driver, and anonymous volumes that the slot's running container does not mount.
     """
 
     deployment: DeploymentId

@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import PromiseState
 from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.operations import DATA_MISSING, Operation, Phase
-from gary.core.replication.store.history import kept_snapshots
+from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.data.snapshots import StoreContents
 from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
@@ -234,7 +234,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
             s.position,
             s.taken_s,
             s.size_bytes,
-            (s.reason or "writes that lost out in a failover") if s in kept else "",
+            why_kept(s, local.record) if s in kept else "",
             local.store.is_damaged(s.position),
             float(local.store.current_s(s.position)),
             updates.get(s.position, {}),

@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from gary.core.deployments.data.data_findings import DataFinding
+from gary.core.deployments.data.ignored_directories import IgnoredDirectories
 from gary.core.deployments.data.restores import missing_files
 from gary.core.deployments.data.watched_data import (
     WatchedData,
@@ -63,6 +64,7 @@ class DataGate:
         self._findings = {each for each in own if not each.is_about_instance}
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
+        self._ignored = IgnoredDirectories(here.node)
         self._watched: tuple[State, WatchedData] | None = None
         self._circumstances: object = None
         """The slots, containers and stores at the last evaluation. The gate looks again when they change."""
@@ -185,7 +187,7 @@ class DataGate:
         own = state.promises_of(self._node.node) if self._missing else ()
         is_awaited = any((service := state.service(each.slot)) and self.lack(each.slot, service) for each in own)
         due_at = self._looked_at + (RETRY_S if is_awaited else LOOK_AGAIN_S)
-        if self._node.clock.now >= due_at and (known or self._is_outdated):
+        if self._node.clock.now >= due_at and (known or self._is_outdated or self._ignored.is_watching):
             self.look()
         elif is_awaited:
             wake_up.by(due_at)
@@ -245,11 +247,13 @@ class DataGate:
                 self._used_since.setdefault(mount, now)
             else:
                 self._used_since.pop(mount, None)
-            if mount in found:
+            if mount in found and not found[mount].is_replicated:
                 self._compare(mount, known.get(mount), found[mount])
             else:
                 self._remember(mount, None)
-        self._findings = {each for each in self._findings if each.code != ProblemCode.DATA_MISSING} | {
+        users = {mount: slot for mount in self._used_since if (slot := self._user_of(mount))}
+        findings = self._ignored.updated(self._findings, state, found, users)
+        self._findings = {each for each in findings if each.code != ProblemCode.DATA_MISSING} | {
             self._missing_finding(slot, mount, seen)
             for mount, seen in self._missing.items()
             if (slot := self._user_of(mount))

@@ -259,6 +259,12 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
             case ProblemCode.DATA_LEFT_BEHIND:
                 title = f"{name} has left data in anonymous volumes behind"
                 fix = f"copy what you need from there, and give such volumes a name in the file; then run: {accept}"
+            case ProblemCode.DATA_IGNORED:
+                title = f"{name} does not use a directory on {names(each.node)}"
+                fix = (
+                    "to read or change that data, use 'docker run --volumes-from' with the service's container; then "
+                    f"move the directory away, or run: {accept}"
+                )
             case ProblemCode.SECOND_INSTANCE:
                 title, fix = f"{name} runs twice on {names(each.node)}", each.fix
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:

@@ -46,6 +46,16 @@ def kept_snapshots(snapshots: Sequence[Snapshot], record: Record, node: NodeId) 
     return [s for s in snapshots if s.kept_on == node or (s in last and not is_in_lineage(record, s.position))]
 
 
+def why_kept(snapshot: Snapshot, record: Record) -> str:
+    """Describe one of ``kept_snapshots``. In a failover, another node has continued from the same earlier data."""
+    own = {each.term for each in (*snapshot.ancestors, snapshot.position)}
+    terms = [*(each.term for each in record.ancestors), record.term]
+    continued = [later for earlier, later in pairwise(terms) if earlier in own]
+    if continued and continued[-1].candidate != snapshot.position.term.candidate:
+        return snapshot.reason or "writes that lost out in a failover"
+    return snapshot.reason or "earlier data that the service no longer uses"
+
+
 def replaced(snapshots: Sequence[Snapshot], node: NodeId, is_damaged: Callable[[Position], bool]) -> list[Snapshot]:
     """Return the damaged snapshots from which an intact one descends. They share no space with it."""
     return [

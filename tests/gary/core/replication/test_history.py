@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from gary.core.failover.protocol import Position, Record, Term
 from gary.core.failover.records import Snapshot
-from gary.core.replication.store.history import HISTORY_MAX, kept_snapshots, surplus
+from gary.core.replication.store.history import HISTORY_MAX, kept_snapshots, surplus, why_kept
 
 Lineage = dict[Snapshot, frozenset[Position]]
 """Each snapshot, with its own position and those of all that it developed from."""
@@ -49,3 +49,11 @@ def test_a_former_holder_keeps_every_write_that_the_home_lacks(lineage: Lineage)
     kept = kept_snapshots(list(lineage), Record(home.position.term, ancestors=home.ancestors), "A")
 
     assert all(any(snapshot.position in lineage[other] for other in (home, *kept)) for snapshot in lineage)
+
+
+def test_writes_are_blamed_on_a_failover_only_if_another_node_has_continued_without_them() -> None:
+    first = Term(number=1, candidate="A")
+    kept, base = Snapshot(Position(first, 5), (), 0.0, "", ""), (Position(first, 3),)
+    for node, ancestors, is_failover in (("B", base, True), ("A", base, False), ("B", (), False)):
+        record = Record(Term(number=2, candidate=node), ancestors=ancestors)
+        assert ("failover" in why_kept(kept, record)) == is_failover
