@@ -1,0 +1,106 @@
+"""One host, two hosts, and two hosts with a third machine that only votes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.core.host.host_policy import VOTE_ONLY
+from gary.spec import Mode, Partition, Service
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.replicated import Replicated, database
+from tests.simulations.support import cluster_of, settled, soak
+from tests.simulations.test_content import ONE, built, holders, status
+from tests.simulations.test_notifications import QUIET_S, Phone
+
+pytestmark = pytest.mark.long
+EVERYWHERE = Service("logs", image="img", mode=Mode.GLOBAL)
+
+
+def add_voter(cluster: Cluster) -> Host:
+    voter = cluster.add()
+    voter.policy, voter.lacks_btrfs = VOTE_ONLY, True
+    cluster.start(voter)
+    cluster.run(0.1)
+    assert cluster.join(voter, cluster.hosts[0]).error is None
+    cluster.run(3.0)
+    return voter
+
+
+@pytest.mark.parametrize(
+    ("count", "has_voter", "mode"),
+    [(1, False, Partition.HOLD), (2, False, Partition.HOLD), (2, True, Partition.FAILOVER)],
+)
+def test_a_healthy_small_cluster_is_quiet(count: int, has_voter: bool, mode: Partition) -> None:
+    cluster, spec = Replicated(count).cluster, database(mode)
+    if has_voter:
+        add_voter(cluster)
+    phone = Phone(cluster)
+    reply = cluster.deploy(cluster.hosts[0], replace(spec, services=(EVERYWHERE, *spec.services))).item
+    assert (reply["warnings"], reply["without_network"]) == ([], [])
+    assert phone.during(QUIET_S) == []
+    assert len(cluster.running()) == 1 + count
+    for host in cluster.hosts:
+        found = cluster.answer(host, "status", {"app": "shop"})
+        (group,) = found["replication"]
+        assert (found["problems"], found.get("other_problems", []), group["problems"]) == ([], [], [])
+        assert (len(group["copies"]), len(group["voters"])) == (count - 1, 3 if has_voter else 1)
+        assert [each for each in cluster.answer(host, "doctor")["findings"] if each["verdict"] != "ok"] == []
+
+
+def test_the_first_message_about_one_of_two_hosts_has_a_promote_command_that_works() -> None:
+    it = Replicated(2)
+    phone, home = Phone(it.cluster), it.deploy(database(Partition.HOLD))
+    assert phone.during(30.0) == []
+    it.cluster.kill(home)
+    first = phone.next(40.0)
+    assert first.startswith(f"{home.name} is down")
+    assert first.index(f"make sure that {home.name} is switched off") < first.index("gary promote shop/web/1 --force")
+    it.cluster.answer(it.cluster.live()[0], "promote", {"app": "shop", "slot": "web/1", "force": True})
+    it.until_served(but=home)
+    phone.until(f"Resolved: shop/web/1 waits for {home.name}", QUIET_S)
+
+
+def test_no_promotion_is_advised_when_the_host_with_the_copy_dies() -> None:
+    it = Replicated(2)
+    phone, home = Phone(it.cluster), it.deploy(database(Partition.HOLD))
+    it.cluster.run(10.0)
+    it.cluster.kill(next(host for host in it.cluster.hosts if host is not home))
+    assert "promote" not in phone.next(40.0)
+
+
+@pytest.mark.parametrize("release", ["", soak("0.16.0")])
+def test_a_voter_gets_no_data_and_lets_two_hosts_fail_over_in_both_directions(release: str) -> None:
+    it = Replicated(2, release=release)
+    voter = add_voter(it.cluster)
+    voter.lacks_btrfs = False
+    home = it.deploy(database())
+    for _ in range(2):
+        it.cluster.run(30.0)
+        it.cluster.kill(former := home)
+        home = it.until_served(30.0, but=former)
+        it.cluster.start(former)
+    it.cluster.run(30.0)
+    assert not voter.data.stores
+    it.cluster.kill(voter)
+    assert not it.cluster.run_until(lambda: it.serving() != [home], 60.0)
+    assert it.safely.violations == []
+
+
+@pytest.mark.parametrize("command", ["remove", "leave"])
+def test_a_voter_needs_no_engine_to_give_up_an_application(command: str) -> None:
+    it = Replicated(2)
+    voter = add_voter(it.cluster)
+    it.deploy(database())
+    it.cluster.run(15.0)
+    it.cluster.answer(voter, command, {"app": "shop"} if command == "remove" else {})
+    assert it.cluster.run_until(lambda: voter.agent is None or not voter.agent.deployments, 120.0)
+
+
+def test_a_voter_stores_no_images() -> None:
+    cluster = cluster_of(2, 1)
+    add_voter(cluster)
+    settled(cluster, built(cluster, ONE))
+    assert (holders(cluster, ONE), status(cluster)["images"][0]["wanted"]) == (cluster.hosts[:2], 2)
