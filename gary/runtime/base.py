@@ -121,6 +121,7 @@ class Container:
     - ``started_at_s``, ``finished_at_s``: Unix time on the runtime's clock, or 0 for never. Compare only times of the
       same container. ``id`` and ``started_at_s`` together identify one run.
     - ``anonymous_volumes``: the names of the anonymous volumes that the container can write to.
+    - ``has_helper_volume``: one of its volumes, which may be one that its image declares, is in replicated storage.
     - ``warning``: a requested setting that is not in effect, such as a limit that the kernel cannot enforce.
     - ``is_paused``: the processes are frozen, as by ``docker pause``. ``state`` stays ``RUNNING``, and ``health`` keeps
       its value from before the pause.
@@ -148,6 +149,7 @@ class Container:
     hostname: str = ""
     is_stopped_by_hand: bool = False
     command: tuple[str, ...] = field(default=(), repr=False)
+    has_helper_volume: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,16 @@ from typing import Any, Final
 
 from gary.identity import is_one_off
 from gary.runtime import docker_health, docker_mounts
-from gary.runtime.base import Container, ContainerState, Health, Labels, PublishedPort, StartRequest, unread_reason
+from gary.runtime.base import (
+    Container,
+    ContainerState,
+    Health,
+    Labels,
+    PublishedPort,
+    StartRequest,
+    is_helper_volume,
+    unread_reason,
+)
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import StartRefused
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
@@ -434,6 +443,7 @@ class Detail:
     has_writable_mounts: bool = False
     is_stopped_by_hand: bool | None = None
     """None until the engine's events have been read."""
+    has_helper_volume: bool = False
 
     def following(self, before: Detail | None) -> Detail:
         """Return these details with ``ended_before_s`` copied from an earlier inspection of the same container run."""
@@ -483,6 +493,7 @@ class Summary:
             finished_at_s=detail.finished_at_s,
             ports=self.ports,
             anonymous_volumes=tuple(name for _, name in detail.anonymous_volumes),
+            has_helper_volume=detail.has_helper_volume,
             warning=detail.warning,
             is_paused=self.is_paused,
             exposed=detail.exposed,
@@ -559,6 +570,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         finished_at_s=finished_at_s,
         reason="" if inferred else _reason(body, summary),
         anonymous_volumes=tuple(sorted(anonymous_mounts(body).items())),
+        has_helper_volume=any(is_helper_volume(str(mount.get("Name"))) for mount in body.get("Mounts") or ()),
         pid=int(raw_state.get("Pid") or 0),
         ended_before_s=finished_at_s if finished_at_s < started_at_s else 0.0,
         warning=_discarded(body),

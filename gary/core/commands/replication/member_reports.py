@@ -17,6 +17,7 @@ from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.data.snapshots import StoreContents
 from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
+from gary.spec import sources
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -77,6 +78,7 @@ class MemberReport:
     - ``may_home_serve``: it has a sign that the services still run on the home. ``awaits_grants``: it is the home,
       and resumes as soon as the voters answer.
     - ``written_bytes_per_day`` and ``slow_sync_ms``: see ``DiskLoad``.
+    - ``without_mounts``: its slots that ask for replication, and whose containers mount no data.
     """
 
     record: Record
@@ -108,6 +110,7 @@ class MemberReport:
     awaits_grants: bool = False
     written_bytes_per_day: int = 0
     slow_sync_ms: int = 0
+    without_mounts: list[Slot] = field(default_factory=list)
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -192,7 +195,20 @@ def own_report(group: Group) -> MemberReport:
         awaits_grants=is_home and group.lease.awaits_grants and not local.state_failure and not group.home.failure(),
         written_bytes_per_day=local.store.load.written_bytes_per_day(local.now),
         slow_sync_ms=local.store.load.slow_sync_ms(local.now),
+        without_mounts=_without_mounts(group) if is_home else [],
     )
+
+
+def _without_mounts(group: Group) -> list[Slot]:
+    """Only a container shows the volumes that its image declares."""
+    local, containers = group.local, group.local.deployment.slot_supervisor.containers()
+    return [
+        slot
+        for slot in local.slots
+        if (service := local.state.service(slot)) and service.replicate and containers.get(slot)
+        if not (sources(service) or sources(service, read_only=True))
+        if not any(each.has_helper_volume or each.anonymous_volumes for each in containers[slot])
+    ]
 
 
 def _may_home_serve(group: Group) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import may_view
-from gary.core.replication.home.choices import VOTERS_MIN
+from gary.core.replication.prediction import Obstacle, fate_of, planned_obstacle, recorded_group
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -30,12 +30,15 @@ class GroupWithout:
         self.absent_voters = sorted(map(group.name, record.all_voters - up - {node}))
         self.is_home = node == record.home
         self.has_home = record.home in up
-        has_enough = record.has_half(up) if self.has_home else record.has_majority(up)
-        self.lacks_majority = is_elected and node in record.all_voters and not has_enough
-        self.lacks_copy = node in (record.home, *record.holders) and up.isdisjoint((record.home, *record.holders))
-        self.is_held = self.is_home and not is_elected and not (group.spec and group.spec.mode is Partition.HEAL)
+        mode = Partition.FAILOVER if is_elected or group.spec is None else group.spec.mode
+        obstacle = fate_of(recorded_group(record, mode), up).obstacle
+        is_voter = is_elected and node in record.all_voters
+        lacks_votes_too = obstacle is Obstacle.NO_COPY and not record.has_majority(up)
+        self.lacks_majority = is_voter and (obstacle in (Obstacle.FENCED, Obstacle.NO_MAJORITY) or lacks_votes_too)
+        self.lacks_copy = node in (record.home, *record.holders) and obstacle is Obstacle.NO_COPY
+        self.is_held = self.is_home and obstacle in (Obstacle.HELD, Obstacle.ONLY_VOTER)
         able = up.union(each for each in alive if (room := group.here.cluster.room(each)) and room.accepting)
-        self.lacks_third_node = is_elected and node in record.all_voters and len(able - {node}) < VOTERS_MIN
+        self.lacks_third_node = is_voter and planned_obstacle(Partition.FAILOVER, sorted(able - {node}), ()) is not None
 
     @property
     def outage(self) -> str:
