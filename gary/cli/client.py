@@ -75,6 +75,9 @@ class Client:
     def close(self) -> None:
         """End the connection to the agent's host, if there is one. The next request makes a new one."""
 
+    def require_one_host(self) -> None:
+        """Raise ``BadInput`` if the user has not said which host "this node" is."""
+
     def call(self, operation: Operation, **arguments: Any) -> Answer:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
         answer: Answer = {}

@@ -69,9 +69,14 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
         print_stderr(f"saved on {', '.join(map(str, durable_on))}")
 
 
-def print_host_loss(answer: Answer) -> None:
+def print_host_loss(answer: Answer, agent: Client | None = None) -> None:
+    """Print what a loss does according to a deploy's plan. With ``agent``, check that against the running services."""
     from gary.cli.output.deploy_plan import host_loss_lines
 
+    if agent is not None and any(row.get("outcome") == "fails_over" for row in answer.get("host_loss", ())):
+        from gary.cli.protection import with_present_outcomes
+
+        answer = with_present_outcomes(agent.call, answer)
     for line in host_loss_lines(answer):
         print_stderr(line)
 

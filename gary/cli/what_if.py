@@ -14,6 +14,7 @@ from gary.cli.client import SUMMARIES_AT_ONCE, Answer
 from gary.cli.output.deploy_plan import address_change
 from gary.core.client.what_if import Outcome, Prediction, Remedy, live_nodes, predict, zones
 from gary.core.client.what_if_addresses import AddressOutcome, AddressPrediction, predict_addresses
+from gary.core.client.what_if_protection import lowered_protection
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -74,6 +75,14 @@ class ClusterFacts:
             "addresses": [_address_row(each, names) for each in addresses],
         }
 
+    def protection_without(self, gone: Collection[NodeId]) -> dict[str, Any]:
+        """Describe the services that would no longer survive a further loss."""
+        risks = lowered_protection(self.nodes, self.applications, gone)
+        return {
+            "nodes": sorted(name for node, name in self.names.items() if node in gone),
+            "lowered_protection": [{**risk._asdict(), "reason": reason} for risk, reason in risks.items()],
+        }
+
     def each_loss(self) -> list[dict[str, Any]]:
         """Describe the loss of each zone and of each host, the worst first."""
         cases = [("zone", zone, nodes) for zone, nodes in zones(self.nodes).items()]
@@ -115,6 +124,8 @@ def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
         "outcome": prediction.outcome.value,
         "to": names.get(prediction.to),
         "lost_writes_s": prediction.lost_writes_s,
+        "data_from": names.get(prediction.data_from),
+        "is_contested": prediction.is_contested,
         "reason": prediction.reason,
         "remedy": _remedy(prediction),
     }
@@ -159,6 +170,23 @@ def detail(row: Answer) -> str:
             f"loses the last {age_s} s of writes to disk" if row["to"] else f"its newest copy is {age_s} s old"
         )
     return "; ".join(filter(None, parts))
+
+
+def protection_lines(loss: Answer) -> list[str]:
+    """Return a line for each reason why services have less protection after ``loss``."""
+    services: dict[tuple[str, str], list[str]] = {}
+    for row in loss.get("lowered_protection", ()):
+        services.setdefault((row["kind"], row["reason"]), []).append(f"{row['application']}/{row['service']}")
+    return [
+        f"without {listed(loss['nodes'])}, the loss of a {kind} can stop {listed(names)}: {reason}"
+        for (kind, reason), names in services.items()
+    ]
+
+
+def capacity_notes(losses: Sequence[Answer]) -> list[str]:
+    """Return the note that must accompany the counts of ``losses``, if they depend on which replica comes first."""
+    names = [loss_name(loss) for loss in losses if any(row["is_contested"] for row in loss["replicas"])]
+    return [f"Replicas compete for the last places, so fewer may fit, for: {listed(names)}."] if names else []
 
 
 def memory_notes(losses: Sequence[Answer]) -> list[str]:

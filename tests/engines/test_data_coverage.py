@@ -77,7 +77,26 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
         hosts.eventually(are_copied, TIMEOUT_S, "the group has two recent copies")
 
         (lost,) = {host_of(slot).name for slot in WRITTEN}
+        refused = " ".join(host_of("db/1").agent.run("leave").talk.split())
+        assert f"without {lost}, the loss of a host can stop shop/db" in refused
         host_of("db/1").power_off()
         live = [host for host in live if host.name != lost]
         hosts.eventually(lambda: sum(len(host.running()) for host in live) == 5, TIMEOUT_S, "all services run again")
         check()
+        monkeypatch.setenv("DOCKER_HOST", live[0].agent.docker_environment["DOCKER_HOST"])
+        check_predictions_without_mounts(hosts, live[0], tmp_path)
+
+
+def check_predictions_without_mounts(hosts: Cluster, host: Host, directory: Path) -> None:
+    """Only the container shows whether a replicated service has a volume from its image."""
+    idle = anywhere("sleep", "100000") | {"x-gary": {"replicate": True, "partition": "heal"}}
+    services = {"bare": idle, "rows": idle | {"image": "rows:1", "build": "."}}
+    (file := directory / "cache.yaml").write_text(json.dumps({"name": "cache", "services": services}))
+    user = User(host, directory / "key")
+    user.output("deploy", file)
+
+    def is_predicted() -> bool:
+        status = b" ".join(user.output("status", "cache").split())
+        return all(text in status for text in (b"rows/1 fails over", b"bare/1 moves", b"it starts EMPTY"))
+
+    hosts.eventually(is_predicted, TIMEOUT_S, "the status tells the two services apart")

@@ -16,6 +16,8 @@ from gary.config import ControlSocket
 CLUSTER = b"c" * 16
 FIRST_QUESTIONS: dict[str, Answer] = {"version": {"cluster": CLUSTER.hex()}, "holders": {"here": True, "holders": []}}
 """Default responses to the requests that the CLI sends before a command about a deployment."""
+EMPTY_CLUSTER: dict[str, object] = {"ps": {"deployments": []}, "nodes": {"nodes": []}}
+"""Responses to the two requests with which ``gary drain`` and ``gary leave`` begin."""
 
 
 @dataclass

@@ -216,4 +216,4 @@ def deploy(
     if not as_json:
         for service in () if dry_run else found.spec.services:
             print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
-        print_host_loss(answer)
+        print_host_loss(answer, None if dry_run or detach else client(context))

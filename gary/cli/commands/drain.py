@@ -42,6 +42,7 @@ def drain(
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """
+    warn_about_protection(client(context), node, as_json=as_json)
     try:
         result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json)
     except KeyboardInterrupt:
@@ -56,6 +57,16 @@ def drain(
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
     print_warnings(result.get("warnings", ()))
+
+
+def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> None:
+    """Say which services have less protection without ``node``. Scripts get that from ``gary what-if --json``."""
+    if not node:
+        agent.require_one_host()
+    if not as_json:
+        from gary.cli.protection import removal_warnings
+
+        print_warnings(removal_warnings(agent.call, node))
 
 
 def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.commands.drain import drain_node
+from gary.cli.commands.drain import drain_node, warn_about_protection
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, MoveData, client
 from gary.cli.streamed_result import streamed_result
@@ -37,6 +37,7 @@ def leave(
     """Move this node's containers away, then leave the cluster."""
     if move_data and abandon_data:
         raise BadInput("--move-data cannot be used with --abandon-data")
+    warn_about_protection(client(context), None, as_json=as_json)
     if move_data:
         drain_node(client(context), None, timeout_s, moves_data=True, as_json=as_json)
     options = {"abandon_data": True} if abandon_data else {}

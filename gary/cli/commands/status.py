@@ -6,12 +6,18 @@ import typer
 
 from gary import operations as ops
 from gary.cli.application_names import application, hint_if_service_name
-from gary.cli.client import Answer, brief_status
+from gary.cli.client import Answer, Client, brief_status
 from gary.cli.deploy_steps import warn_about_networks
 from gary.cli.options import AsJson, OptionalApp, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.shell_commands import shell_command
+
+
+def _losses(agent: Client, app: str) -> list[str]:
+    from gary.cli.protection import loss_lines
+
+    return loss_lines(agent.call, app)
 
 
 @subcommand("gary status shop", "gary status --watch")
@@ -68,7 +74,7 @@ def status(
         return
     from gary.cli.output.status import status_page
 
-    show(status_page(answer))
+    show(status_page(answer, _losses(agent, name) if answer.get("replication") else ()))
     warn_about_networks(answer)
     if answer.get("upgrade_has_ended") is False:
         print_stderr("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")

@@ -19,6 +19,7 @@ from gary.cli.output.events import event_line
 from gary.cli.output.problems import causes_with_fixes, other_titles
 from gary.cli.output.replica_table import displayed_slots, problem_lines
 from gary.cli.output.replication import promotion_advice
+from gary.cli.protection import loss_lines
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
@@ -55,6 +56,7 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
         ),
         _replicas(app, status),
         _copies(app, status),
+        _losses(data, app) if status.get("replication") else None,
         _backups(app, status),
         _schedules(status),
         _endpoints(data, app, status),
@@ -65,6 +67,11 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
         else None,
         _commands(app, status, source.partition("/")[0]),
     ]
+
+
+def _losses(data: PageData, app: str) -> Node:
+    found = lines(data.fetch(("losses", app), lambda agent: loss_lines(agent.call, app)) or ())
+    return found and section("If a host or zone is lost", found)
 
 
 def _shortfall(status: Answer) -> str:

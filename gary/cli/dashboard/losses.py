@@ -5,7 +5,16 @@ from __future__ import annotations
 from gary.cli.client import Answer, Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
-from gary.cli.what_if import HEADINGS, address_line, address_risks, cluster_facts, detail, memory_notes
+from gary.cli.what_if import (
+    HEADINGS,
+    address_line,
+    address_risks,
+    capacity_notes,
+    cluster_facts,
+    detail,
+    memory_notes,
+    protection_lines,
+)
 from gary.core.client.what_if import Outcome
 from gary.core.commands.node_names import listed
 from gary.shell_commands import shell_command
@@ -25,7 +34,7 @@ def losses_page(data: PageData) -> list[Node]:
         if rows := [_summary(loss) for loss in losses if loss["kind"] == kind]:
             headings = (title.removesuffix("s"), *map(str.capitalize, HEADINGS.values()), "Writes lost")
             parts.append(section(title, table(title, headings, rows)))
-    parts += map(note, memory_notes(losses))
+    parts += map(note, (*memory_notes(losses), *capacity_notes(losses)))
     if risks := lines(address_risks(losses)):
         parts.append(section("Addresses, if a host is lost", risks))
     return [*parts, *map(note, left_out), section("Commands", actions([("Print this", "gary what-if")]))]
@@ -41,13 +50,14 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
     def predict(agent: Client) -> tuple[Answer, list[str]]:
         facts = cluster_facts(agent.call)
         lost = facts.lost_nodes([name], []) if kind == "node" else facts.lost_nodes([], [name])
-        return facts.loss(lost), [*facts.left_out]
+        return facts.loss(lost) | facts.protection_without(lost), [*facts.left_out]
 
     if (found := data.fetch(("what-if", kind, name), predict)) is None:
         return [data.placeholder("what-if", kind, name)]
     loss, left_out = found
     rows = [_replica(row) for row in loss["replicas"]]
     addresses = lines(map(address_line, loss["addresses"]))
+    later = lines(protection_lines(loss))
     commands = [("Print this", shell_command("gary what-if {}", [name] if kind == "node" else {"--zone": name}))]
     if kind == "node":
         commands += [
@@ -61,6 +71,7 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
         else note("No replica depends on it."),
         *map(note, memory_notes([loss])),
         addresses and section("Addresses", addresses),
+        later and section("Afterwards", later),
         *map(note, left_out),
         section("Commands", actions(commands)),
     ]

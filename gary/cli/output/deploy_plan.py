@@ -9,11 +9,18 @@ from gary.cli.client import Answer
 from gary.cli.output.cells import as_strings, cell, rows_of
 
 _HOST_LOSS: Final = {
-    "fails_over": "{}: restarts on another host, from a copy of what it has written to disk",
-    "needs_promote": "{}: waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
-    "waits": "{}: waits for that host; the warnings say why, and what to change",
-    "no_other_host": "{}: the data is lost, because no other available host can keep a copy; add a node",
-    "not_replicated": "{}: the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
+    "fails_over": "restarts on another host, from a copy of what it has written to disk",
+    "needs_promote": "waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
+    "waits": "waits for that host; the warnings say why, and what to change",
+    "no_other_host": "the data is lost, because no other available host can keep a copy; add a node",
+    "not_replicated": "the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
+}
+_LACKS: Final = {
+    "data_mount": "restarts on another host, EMPTY unless its image declares a volume; mount one for its data",
+    "third_node": (
+        "waits for 'gary promote'; to automate that, add a third machine with 'gary setup --voter HOST', and use "
+        "'partition: failover'"
+    ),
 }
 
 
@@ -32,12 +39,14 @@ def change_lines(answer: Answer) -> list[str]:
 
 def host_loss_lines(answer: Answer) -> list[str]:
     """Return what happens to data and addresses if a host is lost, with one line for each outcome."""
-    rows = rows_of(answer, "host_loss")
-    lines = [
-        "  " + text.format(", ".join(names))
-        for outcome, text in _HOST_LOSS.items()
-        if (names := [cell(row.get("service")) for row in rows if row.get("outcome") == outcome])
-    ]
+    names: dict[str, list[str]] = {}
+    for outcome in _HOST_LOSS:
+        for row in (row for row in rows_of(answer, "host_loss") if row.get("outcome") == outcome):
+            text = cell(row.get("now")) or _LACKS.get(cell(row.get("lacks")), _HOST_LOSS[outcome])
+            names.setdefault(text, []).append(cell(row.get("service")))
+    lines = [f"  {', '.join(each)}: {text}" for text, each in names.items()]
+    if _HOST_LOSS["fails_over"] in names:
+        lines.append("  not checked: zones, and the capacity that other applications need; see 'gary what-if'")
     if services := list(as_strings(answer.get("address_changes"))):
         lines.append(f"  {address_change(services)}")
     return ["if a host is lost:", *lines] if lines else []
@@ -49,4 +58,6 @@ def address_change(services: Sequence[str]) -> str:
 
 def warning_lines(answer: Answer) -> list[str]:
     """Return the agent's warnings about a deploy, such as replicas that do not fit on any node."""
-    return [f"warning: {warning}" for warning in as_strings(answer.get("warnings"))]
+    lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
+    first = [f"with this change, {lowered} will no longer fail over if a host is lost"] if lowered else []
+    return [f"warning: {warning}" for warning in (*first, *as_strings(answer.get("warnings")))]

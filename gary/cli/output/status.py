@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from rich.console import Group, RenderableType
 from rich.text import Text
 
@@ -25,7 +27,7 @@ from gary.shell_commands import shell_command
 _SLOTS_SHOWN = 20
 
 
-def status_page(answer: Answer) -> RenderableType:
+def status_page(answer: Answer, losses: Sequence[str] = ()) -> RenderableType:
     resilience = as_mapping(answer.get("resilience"))
     head = Text.assemble(
         (cell(answer.get("name")), "bold"),
@@ -46,6 +48,8 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", _data_table(answer)]
     if rows_of(answer, "replication"):
         parts += ["", *replication_section(answer)]
+    if losses:
+        parts += ["", Text("If a host or zone is lost"), *map(indented, losses)]
     parts += schedule_parts(answer)
     if lines := [f"{cell(row.get('name'))} on {cell(row.get('node'))}" for row in rows_of(answer, "one_offs")]:
         parts += ["", Text("One-off containers"), *map(indented, lines)]

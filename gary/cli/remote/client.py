@@ -66,10 +66,14 @@ class RemoteClient(Client):
         """Connect to the first host now, and let ``ssh`` prompt. ``is_last``: no other host is left to try."""
         self._connect(self._hosts[0], LAST_TIMEOUT_S if is_last else TIMEOUT_S, may_prompt=True)
 
-    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
-        if Trait.CHANGES_OWN_NODE in operation.traits and not arguments.get("node") and len(self._hosts) > 1:
+    def require_one_host(self) -> None:
+        if len(self._hosts) > 1:
             message = f"this command changes the host that it connects to, but {len(self._hosts)} hosts are given"
             raise BadInput(message, hint="choose one with --host")
+
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
+        if Trait.CHANGES_OWN_NODE in operation.traits and not arguments.get("node"):
+            self.require_one_host()
         return super().stream(operation, **arguments)
 
     def _connect_error(self, error: OSError) -> AgentUnreachable:

@@ -9,6 +9,7 @@ from gary.cli.setup.plan import leavers
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.terminal import print_json, print_stdout
+from gary.cli.what_if import protection_lines
 from gary.core.commands.node_names import counted
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -42,6 +43,7 @@ def uninstall_from(session: Session) -> None:
     )
     notes = [
         *([f"These applications stop: {', '.join(stopping)}."] if stopping else []),
+        *(f"Warning: {line}." for line in _protection_warnings([host for host in hosts if host.name in leaving])),
         "Docker, volumes, /etc/gary and /var/lib/gary stay.",
         *replicated_data_notes([host.facts for host in hosts], leaving),
     ]
@@ -73,6 +75,20 @@ def uninstall_from(session: Session) -> None:
         if not leaving and any(row["replicated_data"] for row in rows):
             setup = shell_command("gary setup {}", [host.shell.address.written for host in hosts])
             print_stdout(f"to export the replicated data later, first bring Gary back with: {setup}")
+
+
+def _protection_warnings(leaving: Sequence[Host]) -> list[str]:
+    """Return which services have less protection once these hosts have left."""
+    if not leaving:
+        return []
+    unchecked = "cannot check which applications lose protection"
+    try:
+        loss = leaving[0].shell.gary("what-if", *(host.facts.agent.node for host in leaving if host.facts.agent))
+    except CommandError as error:
+        return [f"{unchecked}: {error.message}"]
+    if "lowered_protection" not in loss:
+        return [f"{unchecked}: {leaving[0].name} needs Gary 0.17.0 for that"]
+    return [*protection_lines(loss), *(f"{unchecked}: {line}" for line in loss["left_out"])]
 
 
 def replicated_data_notes(hosts: Sequence[HostFacts], leaving: Container[str]) -> list[str]:

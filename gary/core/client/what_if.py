@@ -5,19 +5,25 @@ The inputs are the rows of ``gary nodes``, and each application's answer from ``
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
+from gary.core.client.what_if_capacity import Demand, free_on, needs_of
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.placement import NodeSize, Vacancy, after, distribute, requirement
 from gary.core.host.capabilities import Capabilities
 from gary.core.host.resources import ZONE, AvailableResources
+from gary.core.replication.prediction import Copy, Fate, GroupFacts, Obstacle, fate_of
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 
 Json = Mapping[str, Any]
+
+NO_DATA = "it starts EMPTY, because it has no volume or bind mount to copy"
+_CONTESTED = "other replicas may take its place first"
 
 
 class Outcome(StrEnum):
@@ -39,9 +45,19 @@ class Remedy(StrEnum):
     DEPLOY = "deploy"
 
 
+_REMEDIES = dict.fromkeys(Obstacle, Remedy.PROMOTE) | {
+    Obstacle.NO_COPY: Remedy.RELEASE,
+    Obstacle.UNCOPIED: Remedy.PROMOTE_PARTIAL,
+    Obstacle.NO_ABLE_HOLDER: None,
+}
+
+
 @dataclass(frozen=True, slots=True)
 class Prediction:
-    """``to``: the node that would probably run the replica. ``lost_writes_s``: the age of the newest surviving copy."""
+    """``to``: the node that would probably run the replica. ``lost_writes_s``: the age of the newest surviving copy.
+
+    ``data_from``: the node with that copy. ``is_contested``: other lost replicas may take all the places where it fits.
+    """
 
     application: str
     slot: Slot
@@ -50,6 +66,8 @@ class Prediction:
     to: NodeId = ""
     lost_writes_s: int | None = None
     remedy: Remedy | None = None
+    data_from: NodeId = ""
+    is_contested: bool = False
 
 
 def live_nodes(nodes: Sequence[Json]) -> list[Json]:
@@ -70,7 +88,11 @@ def predict(nodes: Sequence[Json], applications: Sequence[Json], lost: Collectio
     survivors = [node for node in live_nodes(nodes) if node["node"] not in lost]
     rooms = {node["node"]: _room(node) for node in survivors}
     sizes = {node["node"]: NodeSize(node["cpus"], node["containers_max"]) for node in survivors}
-    found = [each for facts in applications for each in _Application(facts, lost, rooms, sizes).predictions()]
+    free = {node: free_on(room) for node, room in rooms.items()}
+    affected = [_Application(facts, lost, rooms, sizes) for facts in applications]
+    placed = [(application, [*application.predictions()]) for application in affected]
+    demand = Demand(needs for application in affected for needs in application.needs.values())
+    found = [application.checked(each, demand, free) for application, own in placed for each in own]
     worst_first = list(Outcome).index
     return sorted(found, key=lambda each: (worst_first(each.outcome), each.application, slot_order(each.slot)))
 
@@ -104,8 +126,15 @@ def fault_on(node: NodeId, facts: Json) -> Fitness:
     return _fitness(facts.get("faults", {}).get(node))  # Gary 0.15 does not send them.
 
 
+def _joined(*reasons: str) -> str:
+    return "; ".join(filter(None, reasons))
+
+
 class _Application:
-    """One application after the loss. Placing its replicas takes their capacity from ``rooms``."""
+    """One application after the loss. Placing its replicas takes their capacity from ``rooms``.
+
+    ``needs``: what each replica takes that has looked for a new node.
+    """
 
     def __init__(
         self,
@@ -120,7 +149,35 @@ class _Application:
         self._rooms = rooms
         self._sizes = sizes
         self._services: dict[str, Json] = {service["name"]: service for service in facts["services"]}
-        self._has_member = any(node in rooms for node in facts["members"])
+        self._rows: dict[Slot, Json] = {row["slot"]: row for row in facts["slots"]}
+        self._unwritable = facts.get("unwritable", ())  # Gary 0.16 does not send them.
+        self._members = [node for node in facts["members"] if node in rooms]
+        self._kept = Counter((row["node"], service_of(row["slot"])) for row in facts["slots"])
+        self.needs: dict[Slot, Counter[str]] = {}
+
+    def checked(self, prediction: Prediction, demand: Demand, free: Mapping[NodeId, Mapping[str, int]]) -> Prediction:
+        """Mark a replica that is not sure to find a place. ``free``: each node's capacity before the loss."""
+        if not prediction.to:
+            return prediction
+        row, name = self._rows[prediction.slot], service_of(prediction.slot)
+        if any(prediction.slot in group["slots"] for group in self._facts["groups"]):
+            # A full holder still takes over, but it cannot share a host port.
+            ports = dict.fromkeys((str(tuple(port)) for port in self._services[name]["host_ports"]), 1)
+            is_sure = all(demand.leaves_room(ports, [free[node]]) for node in self._holders(prediction.slot))
+        else:
+            slots = [s for s in self.needs if self._rows[s]["group"] == row["group"]] if row["group"] else [row["slot"]]
+            unsuitable = {node for slot in slots for node in self._vacancy(self._rows[slot]).unconnected}
+            nodes = (node for node in row["places"] or free if node in free and node not in unsuitable)
+            limit = self._services[name]["per_node_max"]
+            places = ({**free[node], f"{self._name}/{name}": limit - self._kept[node, name]} for node in nodes)
+            is_sure = demand.leaves_room(sum((self.needs[slot] for slot in slots), Counter[str]()), places)
+        if is_sure:
+            return prediction
+        return replace(prediction, reason=_joined(prediction.reason, _CONTESTED), is_contested=True)
+
+    def _holders(self, slot: Slot) -> list[NodeId]:
+        groups = (group for group in self._facts["groups"] if slot in group["slots"])
+        return [copy["node"] for group in groups for copy in group["copies"] if copy["node"] in self._rooms]
 
     def predictions(self) -> Iterator[Prediction]:
         """Yield the affected replicas. One that uses another container's network can only run beside it."""
@@ -140,10 +197,10 @@ class _Application:
         for row in self._facts["slots"]:
             slot, group = row["slot"], groups.get(row["slot"])
             if row["node"] not in self._lost:
-                if group is not None and not self._has_half(group):
-                    reason = "it is fenced, because more than half of its voters are lost"
+                if group is not None and self._fate(group).obstacle is Obstacle.FENCED:
+                    reason = Obstacle.FENCED.value
                     yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE)
-            elif not self._has_member:
+            elif not self._members:
                 reason = "no node that stores the application survives"
                 yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.DEPLOY)
             elif self._services[service_of(slot)]["is_global"]:
@@ -157,44 +214,37 @@ class _Application:
                     else "it waits for its host"
                 )
                 yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.RELEASE)
+            elif all(node in self._unwritable for node in self._members):
+                reason = "the other nodes that store the application cannot write to their disks"
+                yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason)
             else:
                 stateless.append(row)
         if stateless:
             yield from self._placed(stateless)
 
-    def _has_majority(self, group: Json) -> bool:
-        return all(2 * sum(node in self._rooms for node in voters) > len(voters) for voters in group["voters"])
-
-    def _has_half(self, group: Json) -> bool:
-        return all(2 * sum(node in self._rooms for node in voters) >= len(voters) for voters in group["voters"])
+    def _fate(self, group: Json) -> Fate:
+        copies = [Copy(c["node"], c["age_s"], c["is_recent"], _fitness_of_copy(c)) for c in group["copies"]]
+        mode, voters = Partition(group["mode"]), tuple(map(frozenset, group["voters"]))
+        facts = GroupFacts(mode, group["home"], voters, copies, group.get("uncopied", ""), self._unwritable)
+        return fate_of(facts, self._rooms)
 
     def _of_replicated(self, slot: Slot, group: Json) -> Prediction:
-        copies = [copy for copy in group["copies"] if copy["node"] in self._rooms]
-        if not copies:
-            return Prediction(
-                self._name, slot, Outcome.STAYS_DOWN, "no copy of its data survives", remedy=Remedy.RELEASE
-            )
-        newest = min(copies, key=lambda copy: (not copy["is_recent"], copy["age_s"]))
-        # The best holder first fetches the newest copy. With ``failover``, the voters stand first.
-        voting = [copy for copy in copies if any(copy["node"] in voters for voters in group["voters"])]
-        best = min(voting or copies, key=lambda copy: (_fitness_of_copy(copy).grade, copy is not newest))
-        grade, why = _fitness_of_copy(best)
-        if reason := group.get("uncopied"):
-            return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE_PARTIAL)
-        if group["mode"] == Partition.HOLD:
-            reason = "partition: hold waits for its host"
-        elif group["mode"] == Partition.FAILOVER and not self._has_majority(group):
-            reason = "too few of its voters survive"
-        elif not newest["is_recent"]:
-            reason = "no surviving copy is recent enough"
-        elif grade is Grade.UNABLE:
-            reason = f"no holder could run it; {self._rooms[best['node']].name}: {why}"
-            return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", newest["age_s"])
-        else:
-            self._occupy(best["node"], self._service(slot))
-            reason = why if grade is Grade.FAULTY else ""
-            return Prediction(self._name, slot, Outcome.FAILS_OVER, reason, best["node"], newest["age_s"])
-        return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", newest["age_s"], Remedy.PROMOTE)
+        obstacle, best, newest = self._fate(group)
+        has_data = slot not in group.get("without_mounts", ())  # Gary 0.16 does not send them.
+        age_s = newest.age_s if newest and has_data and obstacle is not Obstacle.UNCOPIED else None
+        if obstacle is not None:
+            reason = group["uncopied"] if obstacle is Obstacle.UNCOPIED else obstacle.value
+            if best and obstacle is Obstacle.NO_ABLE_HOLDER:
+                reason += f"; {self._rooms[best.node].name}: {best.fitness.reason}"
+            return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", age_s, _REMEDIES[obstacle])
+        self._note_needs(slot)
+        if best is None or newest is None:
+            return Prediction(self._name, slot, Outcome.MOVES, "its data has just moved there", group["home"])
+        self._occupy(best.node, self._service(slot))
+        fault = best.fitness.reason if best.fitness.grade is Grade.FAULTY else ""
+        if not has_data:
+            return Prediction(self._name, slot, Outcome.MOVES, _joined(NO_DATA, fault), best.node)
+        return Prediction(self._name, slot, Outcome.FAILS_OVER, fault, best.node, age_s, data_from=newest.node)
 
     def _placed(self, rows: Sequence[Json]) -> Iterator[Prediction]:
         vacancies = {row["slot"]: self._vacancy(row) for row in rows}
@@ -207,11 +257,12 @@ class _Application:
         result = distribute([*vacancies.values()], [*self._rooms.values()], kept, members, faulty, sizes=self._sizes)
         targets = {slot: node for node, slots in result.invited.items() for slot in slots}
         for row in rows:
+            self._note_needs(row["slot"])
             if target := targets.get(slot := row["slot"]):
                 self._occupy(target, vacancies[slot].service)
                 fault = fault_on(target, self._services[service_of(slot)]).reason
                 notes = "it starts with empty volumes" if row["has_data"] else "", fault
-                yield Prediction(self._name, slot, Outcome.MOVES, "; ".join(filter(None, notes)), target)
+                yield Prediction(self._name, slot, Outcome.MOVES, _joined(*notes), target)
             else:
                 reasons = sorted(set(result.declined[slot].values()))
                 yield Prediction(self._name, slot, Outcome.DOES_NOT_FIT, "; ".join(reasons))
@@ -233,6 +284,9 @@ class _Application:
             replicas_per_node_max=facts["per_node_max"],
             spread=tuple(facts["spread"]),
         )
+
+    def _note_needs(self, slot: Slot) -> None:
+        self.needs[slot] = needs_of(self._service(slot), f"{self._name}/{service_of(slot)}")
 
     def _occupy(self, node: NodeId, service: Service) -> None:
         self._rooms[node] = after(self._rooms[node], requirement(service))

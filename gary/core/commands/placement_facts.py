@@ -39,6 +39,7 @@ async def placement_facts(here: CommandedNode, command: Command, deployment: Dep
     return {
         "name": state.name,
         "members": list(live_members(state, view)),
+        "unwritable": sorted(view.unwritable),
         "services": [_service(here, state, view, service) for service in state.services.values()],
         "slots": list(_slots(state, view)),
         "addresses": [_address(state, view, address) for address in state.address_users],
@@ -150,7 +151,7 @@ def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -
             "fitness": _fitness(survey.fitness(here, state, node)),
         }
         for node, snapshot in survey.copies()
-        if node != record.home
+        if node != record.home and node in record.nodes
     ]
     voters = [sorted(each) for each in record.voters]
     return {
@@ -159,5 +160,6 @@ def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -
         "home": record.home,
         "voters": voters,
         "copies": copies,
+        "without_mounts": [] if survey.home is None else survey.home.without_mounts,
         "uncopied": data_left_behind(state, survey.slots),
     }

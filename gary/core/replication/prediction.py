@@ -21,7 +21,7 @@ from gary.spec import Partition
 class Obstacle(Enum):
     """Why a group does not run."""
 
-    FENCED = "it is fenced, because more than half of its voters are lost"
+    FENCED = "it is fenced, because more than half of its voters are lost or cannot write to disk"
     NO_COPY = "no copy of its data survives"
     UNCOPIED = "some of its data is not copied"
     HELD = "partition: hold waits for its host"
@@ -42,7 +42,7 @@ class Copy(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GroupFacts:
-    """``uncopied``: a sentence about data that no copy has. ``abstaining``: the voters that cannot store a vote."""
+    """``uncopied``: a sentence about data that no copy has. ``abstaining``: voters that cannot write to disk."""
 
     mode: Partition
     home: NodeId
@@ -63,7 +63,7 @@ class Fate(NamedTuple):
 def fate_of(group: GroupFacts, up: Collection[NodeId]) -> Fate:
     """Return what happens without an operator if all nodes but those in ``up`` fail at once."""
     record = Record(voters=group.voters)
-    voters = {node for node in record.all_voters if node in up}
+    voters = {node for node in record.all_voters if node in up and (node == group.home or node not in group.abstaining)}
     if group.home in up:
         return Fate(None if record.has_half(voters) else Obstacle.FENCED)
     if not (copies := [copy for copy in group.copies if copy.node in up]):
@@ -78,7 +78,7 @@ def fate_of(group: GroupFacts, up: Collection[NodeId]) -> Fate:
         Obstacle.UNCOPIED: bool(group.uncopied),
         Obstacle.HELD: group.mode is Partition.HOLD,
         Obstacle.ONLY_VOTER: group.mode is Partition.FAILOVER and not is_elected,
-        Obstacle.NO_MAJORITY: is_elected and not record.has_majority(voters.difference(group.abstaining)),
+        Obstacle.NO_MAJORITY: is_elected and not record.has_majority(voters),
         Obstacle.TOO_OLD: not newest.is_recent,
         Obstacle.NO_ABLE_HOLDER: best.fitness.grade is Grade.UNABLE,
     }

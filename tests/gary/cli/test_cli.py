@@ -48,7 +48,7 @@ from gary.cli.reference import reference
 from gary.cli.subcommands import Group
 from gary.config import decode
 from gary.errors import CommandError, ErrorCode
-from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import COMPOSE, DEPLOYED, SHOP, WHOLE, a_slot, a_status, gary
 from tests.interrupts import interrupt
 
@@ -561,13 +561,13 @@ def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands
 def test_leave_prints_its_progress_and_fails_if_the_stream_ends_early(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
-    commands.answers = {"leave": [{"message": "moving web/1"}, {"left": True}]}
+    commands.answers = EMPTY_CLUSTER | {"leave": [{"message": "moving web/1"}, {"left": True}]}
     result = gary(agent, "leave", "--timeout", "5")
     assert (result.exit_code, result.stdout, result.stderr) == (0, "left the cluster\n", "moving web/1\n")
-    assert commands.given == [("leave", {"timeout_s": 5.0, "abandon_data": False})]
-    commands.answers = {"leave": [{"message": "moving web/1"}]}
+    assert commands.given[2:] == [("leave", {"timeout_s": 5.0, "abandon_data": False})]
+    commands.answers = EMPTY_CLUSTER | {"leave": [{"message": "moving web/1"}]}
     assert gary(agent, "leave").exit_code == 1
-    commands.answers = {"leave": [{"message": "m"}, CommandError(ErrorCode.TIMEOUT, "not all moved")]}
+    commands.answers = EMPTY_CLUSTER | {"leave": [{"message": "m"}, CommandError(ErrorCode.TIMEOUT, "not all moved")]}
     assert "not all moved" in gary(agent, "leave").stderr
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 
 DRAINED = {"node": "ab", "name": "n1", "drained": True, "staying": [{"application": "shop", "slot": "db/1"}]}
@@ -13,11 +13,11 @@ VIOLATION = {"slot": "web/2", "node_name": "n0", "reason": "constraint a == b is
 
 
 def test_drain_prints_its_progress_and_the_replicas_that_stay(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"drain": [{"message": "1 replica to move or stop"}, DRAINED]}
+    commands.answers = EMPTY_CLUSTER | {"drain": [{"message": "1 replica to move or stop"}, DRAINED]}
 
     result = gary(agent, "drain", "n1", "--timeout", "5")
 
-    assert commands.given == [("drain", {"node": "n1", "timeout_s": 5.0})]
+    assert commands.given[2:] == [("drain", {"node": "n1", "timeout_s": 5.0})]
     assert (result.exit_code, result.stderr) == (0, "1 replica to move or stop\n")
     assert result.stdout.splitlines()[::2] == ["drained n1", "  shop/db/1"]
     assert json.loads(gary(agent, "drain", "--json").stdout.splitlines()[-1]) == DRAINED

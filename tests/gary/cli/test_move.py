@@ -8,7 +8,7 @@ import pytest
 
 from gary.cli import move_steps
 from gary.errors import CommandError, ErrorCode
-from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 
 MOVE = {
@@ -109,10 +109,15 @@ def test_leave_with_move_data_drains_moves_each_group_once_and_leaves(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     drained = {"name": "n1", "drained": True, "staying": STAYING}
-    commands.answers = {"drain": [drained], "move": [GROUP, MOVE], "moves": at("done"), "leave": [{"left": True}]}
+    commands.answers = EMPTY_CLUSTER | {
+        "drain": [drained],
+        "move": [GROUP, MOVE],
+        "moves": at("done"),
+        "leave": [{"left": True}],
+    }
     assert gary(agent, "leave", "--move-data").exit_code == 0
     steps = [(operation, arguments.get("slot")) for operation, arguments in commands.given if operation != "moves"]
-    assert steps == [("drain", None), ("move", "db/1"), ("move", "uploads/1"), ("drain", None), ("leave", None)]
+    assert steps[2:] == [("drain", None), ("move", "db/1"), ("move", "uploads/1"), ("drain", None), ("leave", None)]
 
 
 def test_a_move_that_is_refused_does_not_stop_the_others_but_fails_the_command(
@@ -120,7 +125,7 @@ def test_a_move_that_is_refused_does_not_stop_the_others_but_fails_the_command(
 ) -> None:
     refused = CommandError(ErrorCode.REFUSED, "cannot move uploads/1: no space")
     drained = {"name": "n1", "drained": True, "staying": STAYING[::-1]}
-    commands.answers = {"drain": [drained], "move": [refused, GROUP], "moves": at("done")}
+    commands.answers = EMPTY_CLUSTER | {"drain": [drained], "move": [refused, GROUP], "moves": at("done")}
     result = gary(agent, "leave", "--move-data")
     assert (result.exit_code, "moved db/1" in result.stdout) == (1, True)
     assert "n1 stays drained:\n  shop: cannot move uploads/1: no space" in result.stderr

@@ -27,8 +27,8 @@ def test_a_deploy_of_stateful_services_ends_with_one_line_for_each_outcome_of_a_
     assert "if a host is lost" not in gary(agent, "deploy", compose_file).stderr
     rows = [{"service": name, "outcome": outcome.value} for outcome in HostLoss for name in "ab"]
     commands.answers["deploy"] = DEPLOYED | {"host_loss": rows}
-    lines = gary(agent, "deploy", compose_file).stderr.partition("if a host is lost:\n")[2].splitlines()
-    assert [line.partition(":")[0] for line in lines] == ["  a, b"] * len(HostLoss)
+    lines = gary(agent, "deploy", compose_file, "--detach").stderr.partition("if a host is lost:\n")[2].splitlines()
+    assert [line.partition(":")[0] for line in lines] == ["  a, b"] * len(HostLoss) + ["  not checked"]
 
 
 @pytest.mark.long

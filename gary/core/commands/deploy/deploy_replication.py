@@ -17,12 +17,13 @@ from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile
 from gary.core.replication.home.choices import VOTERS_MIN
+from gary.core.replication.prediction import Obstacle, planned_obstacle
 from gary.data.base import DataKind, DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
 from gary.shell_commands import shell_command
-from gary.spec import Partition, Service, Spec, has_home
-from gary.spec.host_data import group_name, is_within
+from gary.spec import Partition, Service, Spec, has_home, sources
+from gary.spec.host_data import group_name, is_anonymous, is_within
 from gary.spec.replication_faults import replicated_groups
 
 
@@ -94,19 +95,32 @@ def _failover_services(services: Iterable[Service]) -> set[str]:
 def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collection[str]) -> list[Json]:
     """Return the ``HostLoss`` of each stateful service, for the deploy's response. ``waiting``: see ``Coverage``."""
     groups = {service.name: group for group in replicated_groups(spec) for service in group}
+    voting = [room.node for room in rooms]
 
-    def outcome(service: Service) -> HostLoss:
+    def row(service: Service) -> Json:
         if service.name in waiting or uncopied_data(groups.get(service.name, ())):
-            return HostLoss.WAITS
+            return {"outcome": HostLoss.WAITS.value}
         if service.replicate is None:
-            return HostLoss.NOT_REPLICATED
+            return {"outcome": HostLoss.NOT_REPLICATED.value}
         group = groups[service.name]
-        if sum(all(is_suitable(each, room, is_running_there=False) for each in group) for room in rooms) < 2:
-            return HostLoss.NO_OTHER_HOST
-        return HostLoss.NEEDS_PROMOTE if service.partition is Partition.HOLD else HostLoss.FAILS_OVER
+        hosts = [room.node for room in rooms if all(is_suitable(each, room, is_running_there=False) for each in group)]
+        if (obstacle := planned_obstacle(service.partition, hosts, voting)) is Obstacle.NO_COPY:
+            return {"outcome": HostLoss.NO_OTHER_HOST.value}
+        if obstacle is None:
+            has_mount = sources(service) or sources(service, read_only=True) or any(map(is_anonymous, service.mounts))
+            return {"outcome": HostLoss.FAILS_OVER.value} | ({} if has_mount else {"lacks": "data_mount"})
+        could_fail_over = planned_obstacle(Partition.FAILOVER, hosts, voting) is None
+        return {"outcome": HostLoss.NEEDS_PROMOTE.value} | ({} if could_fail_over else {"lacks": "third_node"})
 
     stateful = (each for each in spec.services if each.replicas and (declares_data(each) or each.name in waiting))
-    return [{"service": service.name, "outcome": outcome(service).value} for service in stateful]
+    return [{"service": service.name, **row(service)} for service in stateful]
+
+
+def stops_failing_over(old: Spec | None, rooms: Sequence[AvailableResources], planned: Sequence[Json]) -> list[str]:
+    """Return the services that fail over with ``old``, and do not according to the ``planned`` ``host_loss``."""
+    rows = host_loss(old, rooms, ()) if old else ()
+    before = {row["service"] for row in rows if row["outcome"] == HostLoss.FAILS_OVER}
+    return [row["service"] for row in planned if row["service"] in before and row["outcome"] != HostLoss.FAILS_OVER]
 
 
 def newly_replicated(old: Spec | None, new: Spec) -> list[tuple[Service, ...]]:
