@@ -8,12 +8,14 @@ import pytest
 
 from gary import operations as ops
 from gary.cli.dashboard.spans import spans_by_slot
+from gary.cli.output.deploy_plan import host_loss_lines, warning_lines
 from gary.cli.output.what_if import loss_page, losses_table
+from gary.cli.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
 from gary.cli.what_if import cluster_facts
 from gary.errors import CommandError
-from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec
+from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec, to_json
 from simulations.cluster import Cluster
-from tests.simulations.replicated import VOLUME, database
+from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.support import app, asked, settled, soak
 from tests.simulations.test_network_operation import shown
 
@@ -128,9 +130,54 @@ def test_applications_compete_for_the_last_free_capacity():
     facts = facts_of(cluster)
     counts = [loss["counts"] for loss in facts.each_loss() if loss["kind"] == "node"]
     assert sorted((each["moves"], each["does_not_fit"]) for each in counts) == [(0, 1), (1, 1)]
+    assert all(row["is_contested"] for loss in facts.each_loss() for row in loss["replicas"] if row["to"])
     for hosts, zones, message in ((["n9"], [], "no such node"), ([], ["x"], "no such zone")):
         with pytest.raises(CommandError, match=message):
             facts.lost_nodes(hosts, zones)
+
+
+def plan(cluster, spec):
+    return cluster.answer(cluster.live()[0], "deploy", {"spec": to_json(spec), "dry_run": True})
+
+
+def test_all_commands_agree_when_three_hosts_become_two():
+    it = Replicated()
+    cluster, home = it.cluster, it.deploy(database())
+    cluster.run(12.0)
+    call, leaver = caller(cluster, home), next(host for host in cluster.hosts if host is not home)
+    first = plan(cluster, database())
+    assert "restarts on another host" in host_loss_lines(with_present_outcomes(call, first))[1]
+    line, unchecked = loss_lines(call, "shop")
+    assert (line.startswith(f"{home.name}: web/1 fails over"), unchecked) == (True, CAPACITY_NOT_CHECKED)
+    assert "web will no longer fail over" in warning_lines(plan(cluster, database(Partition.HOLD)))[0]
+    for host in (home, leaver):
+        (warning,) = removal_warnings(caller(cluster, host), None)
+        assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: its host is its only")
+
+    cluster.answer(leaver, "leave")
+    cluster.run(5.0)
+    assert "web/1 stays down: its host is its only voter" in loss_lines(call, "shop")[0]
+    assert "cannot fail over yet" in host_loss_lines(with_present_outcomes(call, first))[1]
+    for mode in (Partition.FAILOVER, Partition.HOLD):
+        assert "add a third machine" in host_loss_lines(plan(cluster, database(mode)))[1]
+
+
+def test_a_fourth_host_may_go_without_a_warning():
+    it = Replicated(4)
+    call = caller(it.cluster, it.deploy(database()))
+    it.cluster.run(12.0)
+    assert [removal_warnings(call, name) for name in ("n0", "n3", "unknown")] == [[]] * 3
+
+
+def test_a_replicated_service_without_a_mount_is_not_said_to_keep_its_data():
+    it, spec = Replicated(), database(mounts=())
+    home = it.deploy(spec)
+    it.cluster.run(12.0)
+    (row,) = facts_of(it.cluster).loss({home.node})["replicas"]
+    assert (row["outcome"], row["lost_writes_s"], row["data_from"]) == ("moves", None, None)
+    answer = plan(it.cluster, spec)
+    assert "EMPTY unless" in host_loss_lines(answer)[1]
+    assert "it starts EMPTY" in host_loss_lines(with_present_outcomes(caller(it.cluster, home), answer))[1]
 
 
 def timeline(cluster):

@@ -438,6 +438,8 @@ def _plan_replication(
     planned["warnings"] += deploy_replication.replication_warnings(spec)
     waiting = {*seeding.waiting, *bound}
     planned["host_loss"] = deploy_replication.host_loss(spec, rooms, waiting)
+    if lowered := deploy_replication.stops_failing_over(old, rooms, planned["host_loss"]):
+        planned["stops_failing_over"] = lowered
     planned["address_changes"] = deploy_warnings.changing_addresses(spec, rooms, waiting)
 
 
