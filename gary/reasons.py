@@ -21,6 +21,8 @@ DATA_MISSING: Final = "needs its data: "
 """The start of the stored reason of a replica whose volume or directory is gone. It must never change either."""
 NO_LEASE: Final = "fenced: no other voter has renewed the lease"
 """The stored reason of a container that resumes with the next lease. Agents compare it too."""
+AWAITS_DEPENDENCIES: Final = "; it starts again when its dependencies are back"
+"""The end of the stored reason of a server that failed while a dependency was down. It must never change either."""
 STOPPED: Final = "the service was stopped"
 """The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
 STOPPED_BY_HAND: Final = "the container was stopped by hand"
@@ -105,6 +107,11 @@ def code_of(reason: str) -> ReasonCode:
             if "/" in awaited.partition(" ")[0]:
                 return ReasonCode.WAITING_FOR_SLOT
     return ReasonCode.OTHER
+
+
+def awaits_dependencies(reason: str) -> bool:
+    """Whether a stored reason is that of an exit which is final only until the service's dependencies are back."""
+    return reason.endswith(AWAITS_DEPENDENCIES)
 
 
 def exit_code_of(reason: str) -> int | None:

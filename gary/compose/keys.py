@@ -387,7 +387,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "credential_spec": Rejected("this key is for Windows containers, and Gary runs on Linux", kind=ErrorKind.OTHER),
         "depends_on": Supported(
             "A list or map. A replica waits for these services, on any node, before its first start and before an "
-            "update. A replica that replaces one on a failed host does not wait."
+            "update. After a failover or a boot, it waits at most 60 s, and only for a service that is on its way."
         ),
         "develop": Supported("Ignored: it configures `docker compose watch`."),
         "device_cgroup_rules": Supported(""),

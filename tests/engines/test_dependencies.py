@@ -35,6 +35,19 @@ def test_a_migration_waits_for_its_database_and_finishes_before_the_application_
     assert migration["FinishedAt"] < web["StartedAt"]
 
 
+def test_a_client_without_restarts_comes_back_with_its_database(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    connect = f"nc -w 1 db {PORT} </dev/null | grep here"
+    web = service(host, "sh", "-c", f"until {connect}; do sleep 0.2; done; while {connect}; do sleep 0.2; done; exit 1")
+    services = {"db": service(host, *answering("echo here")), "web": web | {"restart": "no", "depends_on": ["db"]}}
+    hosts.deploy(host, {"name": "shop", "services": services})
+    hosts.eventually(lambda: "here" in host.agent.run("logs", "shop/web").output, 30, "web reaches its database")
+    host.agent.gary("stop", "shop/db")
+    hosts.eventually(lambda: hosts.count([host]) == 0, 60, "web exits")
+    host.agent.gary("start", "shop/db")
+    hosts.eventually(lambda: hosts.count([host]) == 2, 30, "web starts again")
+
+
 def test_a_worker_s_last_write_reaches_its_database_when_the_application_is_stopped(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
     last_write = f"sleep 2; echo saved | nc -w 2 db {PORT}; exit"

@@ -1,4 +1,4 @@
-"""Services start in ``depends_on`` order across hosts, and failover does not wait for dependencies."""
+"""Services start in ``depends_on`` order across hosts, and failover does not wait for a held dependency."""
 
 from __future__ import annotations
 

@@ -41,14 +41,23 @@ def _first_unmet(state: State, view: ClusterView, name: str) -> str:
 def awaited_before_start(state: State, view: ClusterView, own: Promise) -> str:
     """Return the unmet ``depends_on`` condition that blocks a container start; empty if there is none.
 
-    A slot that has already been healthy, on this node or on a lost one, restarts without waiting. A promise that an
-    earlier rollout of the same version has left does not count.
+    A slot that has already been healthy, on this node or on a lost one, is left to ``dependency_outages``.
     """
+    return "" if has_been_healthy(state, own) else awaited(state, view, own.slot)
+
+
+def has_been_healthy(state: State, own: Promise) -> bool:
+    """Whether the slot has been healthy on any node. An earlier rollout of the same version does not count."""
     for promise in state.by_slot.get(own.slot, ()):
         is_same_rollout = state.is_current(promise) and promise.generation.order >= own.generation.order
         if promise.once_healthy and (is_same_rollout or promise.state is not PromiseState.WITHDRAWN):
-            return ""
-    return awaited(state, view, own.slot)
+            return True
+    return False
+
+
+def waiting_reason(slot: Slot, condition: Condition) -> str:
+    """Return the stored reason of a replica that waits for ``slot`` to meet ``condition``."""
+    return waiting_for(f"{slot} {_CONDITION_TEXTS[condition]}")
 
 
 def is_start_awaited(state: State, slot: Slot) -> bool:
@@ -74,7 +83,7 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
     elif holder is not None and holder.state is PromiseState.FAILING and not is_on_its_way:
         awaited_slot = f"{slot}, which is failing: see 'gary logs'"
     else:
-        return waiting_for(f"{slot} {_CONDITION_TEXTS[dependency.condition]}")
+        return waiting_reason(slot, dependency.condition)
     return waiting_for(awaited_slot) if dependency.required else ""
 
 

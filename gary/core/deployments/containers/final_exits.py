@@ -11,6 +11,7 @@ from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.identity import NodeId, Slot, service_of
+from gary.reasons import awaits_dependencies
 
 
 def record_terminal_status(
@@ -31,7 +32,10 @@ def record_terminal_status(
             _write(state, promise.node, slot, "", "", draft)
         return
     fingerprint = state.fingerprints.get((promise.generation, service_of(slot)))
-    if restart_state.completed and recorded is None and fingerprint is not None:
+    is_news = recorded is None or (
+        awaits_dependencies(restart_state.reason) and recorded.reason != restart_state.reason
+    )
+    if restart_state.completed and is_news and fingerprint is not None:
         _write(state, promise.node, slot, fingerprint, restart_state.reason, draft)
     elif recorded is not None and not restart_state.completed:
         _write(state, promise.node, slot, "", "", draft)  # The container was started again.

@@ -18,6 +18,7 @@ from gary import spec as specs
 from gary.core.deployments.containers.connection_draining import Drains, may_have_traffic
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.dependencies import awaited_before_start, is_start_awaited
+from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.hostnames import assume_hostname, follow_hostname
@@ -123,6 +124,7 @@ class SlotSupervisor:
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
         self._outages = Outages(here, lambda: replication.is_synced_with_all)
         self._manual_stops = ManualStops(id, here, self._operations)
+        self._dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
@@ -423,6 +425,7 @@ class SlotSupervisor:
         ``waiting``: the slots of stopped services that keep their promises until their dependents have exited.
         """
         self.handover.observe_faults(state, view, now, wake_up)
+        self._dependencies.observe(state, view, containers, now, wake_up)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
@@ -625,6 +628,7 @@ class SlotSupervisor:
             return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]
         return (
             awaited_before_start(state, view, promise)
+            or self._dependencies.awaited(state, view, promise)
             or self._operations.attachments(state, promise.slot, service).missing
         )
 

@@ -1,0 +1,211 @@
+"""Bring a replica that has been healthy through an outage of the services in its ``depends_on``. No IO.
+
+After a failover or a boot, the replica waits up to ``WAIT_S`` for a dependency that is on its way. It does not wait for
+one that is held, stopped or failing, because it may be useful without it.
+
+A server that fails during an outage starts again when the outage ends, whatever its restart policy. Its terminal status
+says so, for the user and for the next agent. A job, an exit with code 0 and a stop by hand stay final.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
+
+from gary.core.deployments.containers.dependencies import has_been_healthy, waiting_reason
+from gary.core.deployments.containers.reconciler import Containers, promised_container
+from gary.core.deployments.containers.restart_backoff import RestartState, reset
+from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.documents.document import REASON_LENGTH_MAX
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, live_promises
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.view_cache import cached_per_view
+from gary.core.deployments.updates.choose_settings import is_job
+from gary.identity import Slot, service_of
+from gary.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
+from gary.runtime.base import Container, ContainerState
+from gary.spec import Condition, Dependency, Partition
+
+WAIT_S = 60.0
+"""Shorter than ``start_failures.WAITING_S``, so that the wait is not taken for a fault of the host."""
+NOTICE_S = 30.0
+"""A client may exit this long before its node learns that the dependency is down."""
+RECOVERY_S = 60.0
+"""A dependency without a health check may refuse its clients for this long after it counts as healthy."""
+RETRY_S_MIN = 2.0
+
+
+class _Stage(IntEnum):
+    """How far a dependency is from serving."""
+
+    DOWN = 0
+    ON_ITS_WAY = 1
+    STARTED = 2
+    UP = 3
+
+
+@dataclass(slots=True)
+class _Client:
+    """What this node has seen since it began to run one version of a slot.
+
+    ``seen_up``: the dependencies that have served. The first start of any other is not an outage.
+    ``returned_at``: when the last outage ended; infinite during one. ``failed_at``: when the final exit was seen.
+    """
+
+    fingerprint: str | None
+    may_wait: bool
+    wait_until: float
+    seen_up: set[str] = field(default_factory=set)
+    returned_at: float = -math.inf
+    failed_at: float | None = None
+
+
+class DependencyOutages:
+    """Follows the dependencies of one deployment's slots on this node. It shares the supervisor's restart states."""
+
+    def __init__(self, restart_states: dict[Slot, RestartState], was_stopped: Callable[[Container], bool]) -> None:
+        self._restart_states = restart_states
+        self._was_stopped = was_stopped
+        self._clients: dict[Slot, _Client] = {}
+
+    def awaited(self, state: State, view: ClusterView, own: Promise) -> str:
+        """Return which returning dependency the slot's container waits for; empty if it may start."""
+        client = self._clients.get(own.slot)
+        if client is None or not client.may_wait or not has_been_healthy(state, own):
+            return ""
+        for dependency in _servers_needed(state, view, service_of(own.slot)):
+            stage, slot = _best_replica(state, view, dependency.service)
+            if stage is _Stage.ON_ITS_WAY or (stage is _Stage.STARTED and dependency.condition is Condition.HEALTHY):
+                return waiting_reason(slot, dependency.condition)
+        return ""
+
+    def observe(self, state: State, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
+        """End the waits that are over, and change the restart states of servers that an outage has made fail."""
+        before, self._clients = self._clients, {}
+        for own in state.promises_of(view.node):
+            service = state.service(own.slot)
+            if service is None or state.spec is None or service.schedule:
+                continue
+            if not service.depends_on and not awaits_dependencies(own.reason):
+                continue
+            client, fingerprint = before.get(own.slot), state.fingerprints.get((own.generation, service.name))
+            if client is None or client.fingerprint != fingerprint:
+                client = _Client(fingerprint, may_wait=client is None, wait_until=now + WAIT_S)
+            self._clients[own.slot] = client
+            container = promised_container(state, containers, own)
+            if now >= client.wait_until or (container is not None and container.state is ContainerState.RUNNING):
+                client.may_wait = False
+            if client.may_wait:
+                wake_up.by(client.wait_until)
+            if is_job(state.spec, service):
+                continue
+            if _has_outage(state, view, service.name, client):
+                client.returned_at = math.inf
+            elif client.returned_at == math.inf:
+                client.returned_at = now
+                self._end_backoff(own.slot, now + service.restart.delay_s, wake_up)
+            self._follow_exit(state, own, container, client, now, wake_up)
+
+    def _end_backoff(self, slot: Slot, retry_at_s: float, wake_up: WakeUp) -> None:
+        restarts = self._restart_states.get(slot)
+        if restarts is not None and restarts.failures and not restarts.completed:
+            retry_at_s = min(retry_at_s, restarts.retry_at_s)
+            self._restart_states[slot] = replace(restarts, failures=0, retry_at_s=retry_at_s, reason="")
+            wake_up.by(retry_at_s)
+
+    def _follow_exit(
+        self, state: State, own: Promise, container: Container | None, client: _Client, now: float, wake_up: WakeUp
+    ) -> None:
+        restarts = self._restart_states.get(own.slot)
+        if restarts is None or not restarts.completed or not restarts.reason:
+            client.failed_at = None
+            return
+        if client.failed_at is None and state.terminal_status_of(own) is None:
+            is_stopped = container is None or container.is_stopped_by_hand or self._was_stopped(container)
+            client.failed_at = None if is_stopped else now
+        if not awaits_dependencies(restarts.reason):
+            if not _has_failed_in_outage(client, now):
+                return
+            reason = restarts.reason[: REASON_LENGTH_MAX - len(AWAITS_DEPENDENCIES)] + AWAITS_DEPENDENCIES
+            self._restart_states[own.slot] = replace(restarts, reason=reason)
+        if client.returned_at == -math.inf:  # The outage has ended while the agent was down.
+            client.returned_at = now
+        if now >= _retry_at(client):
+            self._restart_states[own.slot] = replace(reset(container), restarts=restarts.restarts + 1)
+            client.failed_at = None
+        else:
+            wake_up.by(_retry_at(client))
+
+
+def _has_failed_in_outage(client: _Client, now: float) -> bool:
+    return client.failed_at is not None and now - NOTICE_S <= client.failed_at <= client.returned_at + RECOVERY_S
+
+
+def _retry_at(client: _Client) -> float:
+    """Return when a failed server starts again. Each further failure doubles the time since the outage has ended."""
+    if client.failed_at is None or client.failed_at < client.returned_at:
+        return client.returned_at
+    return client.failed_at + max(RETRY_S_MIN, client.failed_at - client.returned_at)
+
+
+def _has_outage(state: State, view: ClusterView, name: str, client: _Client) -> bool:
+    """Whether a dependency that has served before does not serve now. Add those that have to ``client.seen_up``."""
+    needed = [dependency.service for dependency in _servers_needed(state, view, name)]
+    client.seen_up.update(each for each in needed if each not in client.seen_up and _has_served(state, view, each))
+    return any(each in client.seen_up and _best_replica(state, view, each)[0] is not _Stage.UP for each in needed)
+
+
+@cached_per_view
+def _has_served(state: State, view: ClusterView, name: str) -> bool:
+    active = (p for p in state.promises if service_of(p.slot) == name and p.state is not PromiseState.WITHDRAWN)
+    return any(has_been_healthy(state, promise) for promise in active)
+
+
+@cached_per_view
+def _servers_needed(state: State, view: ClusterView, name: str) -> list[Dependency]:
+    """Return a service's required dependencies. A job stands for its own, as a migration does for its database."""
+    servers, names = [], [name]
+    for each in names:
+        for dependency in state.services[each].depends_on if each in state.services else ():
+            service = state.services.get(dependency.service)
+            if service is None or state.spec is None or not dependency.required:
+                continue
+            if not is_job(state.spec, service):
+                servers.append(dependency)
+            elif service.name not in names:
+                names.append(service.name)
+    return servers
+
+
+@cached_per_view
+def _best_replica(state: State, view: ClusterView, name: str) -> tuple[_Stage, Slot]:
+    """Return the replica of a service that is closest to serving. One is enough for its clients."""
+    slots = (slot for slot in current_slots(state, view) if service_of(slot) == name)
+    return max(((_slot_stage(state, view, slot), slot) for slot in slots), default=(_Stage.DOWN, ""))
+
+
+def _slot_stage(state: State, view: ClusterView, slot: Slot) -> _Stage:
+    status = state.last_terminal_statuses.get(slot)
+    if status is not None and state.has_completed(slot, status.node):
+        return _Stage.UP
+    if live := live_promises(state, view, slot):
+        return max(_promise_stage(view, promise) for promise in live)
+    assignment, group = assignment_of(state, view, slot), group_with(state, slot)
+    if assignment.awaited:
+        return _Stage.UP
+    is_held = assignment.held if group is None else group.mode is Partition.HOLD
+    return _Stage.DOWN if is_held else _Stage.ON_ITS_WAY
+
+
+def _promise_stage(view: ClusterView, promise: Promise) -> _Stage:
+    if promise.reason_code.is_by_operator or (promise.state is PromiseState.FAILING and not promise.is_slow_to_start):
+        return _Stage.DOWN
+    if promise.boot_epoch < view.host_epoch(promise.node):
+        return _Stage.ON_ITS_WAY
+    if promise.reason_code is ReasonCode.STARTED:
+        return _Stage.STARTED
+    return _Stage.UP if promise.state is PromiseState.HEALTHY else _Stage.ON_ITS_WAY
