@@ -28,6 +28,7 @@ class ProblemCode(StrEnum):
     DATA_UNREACHABLE = "data_unreachable"
     SECOND_INSTANCE = "second_instance"
     SECOND_INSTANCE_SUSPECTED = "second_instance_suspected"
+    WRITES_OUTSIDE_MOUNTS = "writes_outside_mounts"
     PROMOTION_NEEDED = "promotion_needed"
     COPY_DAMAGED = "copy_damaged"
     COPY_LATE = "copy_late"
@@ -76,6 +77,8 @@ _KINDS: dict[str, ProblemKind] = {
     # Two servers can destroy the data. Without the labels of Compose, it is only a guess that both are servers.
     ProblemCode.SECOND_INSTANCE: ProblemKind(check="data", is_logged=True),
     ProblemCode.SECOND_INSTANCE_SUSPECTED: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
+    # It is only a guess that those files matter.
+    ProblemCode.WRITES_OUTSIDE_MOUNTS: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
     # Clients are served, but the loss of a host would cost more than the file allows.
     ProblemCode.COPY_DAMAGED: ProblemKind(degrades=False, check="replication"),
     ProblemCode.COPY_LATE: ProblemKind(degrades=False, check="replication"),

@@ -41,6 +41,7 @@ from gary.core.io.io_requests import (
     ContainerLoad,
     Dial,
     DiskFacts,
+    FindOutsideWrites,
     FindRouteLimits,
     HostLoad,
     InspectDisk,
@@ -557,6 +558,8 @@ class Driver:
             case MeasureUsage(containers):
                 loads = {id: CONTAINER_LOAD for ids in containers.values() for id in ids}
                 self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
+            case FindOutsideWrites(ignored=ignored):
+                self._answer(host, life, INSPECT_S, number, sorted({*host.outside_writes} - {*ignored}))
             case MeasureLogs():
                 self._answer(host, life, INSPECT_S, number, {})
             case RemoveVolume():

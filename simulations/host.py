@@ -68,6 +68,7 @@ class Host:
     Container engine:
 
     - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
+    - ``outside_writes``: the directories outside their mounts in which its containers keep changing files.
     - ``canary_error``: why the canary fails even while other containers start.
     - ``findings``: the error that each periodic check of the daemon would find now.
     - ``engine_error_chance``: the probability of a false response.
@@ -123,6 +124,7 @@ class Host:
     backup: MemoryStorage | None = None
     engine_hangs: bool = False
     canary_error: str = ""
+    outside_writes: tuple[str, ...] = ()
     findings: dict[HostFault, str] = field(default_factory=dict)
     engine_error_chance: float = 0.0
     overdue: list[Callable[[], None]] = field(default_factory=list)

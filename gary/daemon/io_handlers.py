@@ -47,6 +47,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "RemoveVolume": "resources.remove_volume",
     "MeasureUsage": "resources.measure_usage",
     "MeasureLogs": "resources.measure_logs",
+    "FindOutsideWrites": "resources.find_outside_writes",
     "FreezeContainer": "resources.freeze",
     "StartCanary": "resources.start_canary",
     "SurveyEngine": "projects.survey",

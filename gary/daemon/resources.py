@@ -10,7 +10,9 @@ from gary.core.host_checks import StartCanary
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import (
     DiskFacts,
+    FindOutsideWrites,
     InspectDisk,
+    IoFailure,
     ListVolumes,
     MeasureLogs,
     MeasureUsage,
@@ -26,6 +28,7 @@ from gary.runtime.base import (
     CheckedRuntime,
     ContainerRuntime,
     FreezingRuntime,
+    LayeredRuntime,
     LogFileRuntime,
     Volume,
     VolumeRuntime,
@@ -72,6 +75,13 @@ class HostResources:
             if isinstance(runtime := self._runtimes[name], LogFileRuntime):
                 sizes |= await runtime.unrotated_logs(ids)
         return sizes
+
+    @fails_with(OSError)
+    async def find_outside_writes(self, request: FindOutsideWrites) -> list[str] | IoFailure:
+        runtime, found = self._runtimes[request.runtime], None
+        if isinstance(runtime, LayeredRuntime):
+            found = await runtime.changed_directories(request.container_id, request.within_s, request.ignored)
+        return IoFailure("the agent sees no overlay file system of the container") if found is None else found
 
     @_handler
     async def freeze(self, request: FreezeContainer) -> bool:

@@ -527,6 +527,19 @@ class LogFileRuntime(Protocol):
 
 
 @runtime_checkable
+class LayeredRuntime(Protocol):
+    """Optional interface for a runtime whose containers have a writable layer. Test for it with ``isinstance``."""
+
+    async def changed_directories(
+        self, container_id: str, within_s: float, ignored: Collection[str]
+    ) -> list[str] | None:
+        """Return the layer's directories with recently changed files, or None if the layer cannot be seen.
+
+        Temporary files, logs and the ``ignored`` paths do not count. Raises ``OSError``.
+        """
+
+
+@runtime_checkable
 class UsageRuntime(Protocol):
     """Optional interface for a runtime that measures CPU and memory usage. Test for it with ``isinstance``."""
 

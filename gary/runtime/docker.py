@@ -803,6 +803,18 @@ class DockerRuntime:
         except OSError:
             return None
 
+    async def changed_directories(
+        self, container_id: str, within_s: float, ignored: Collection[str]
+    ) -> list[str] | None:
+        from gary.runtime.writable_layer import changed_directories
+
+        detail = self._details.get(container_id)
+        if detail is None or not is_in_container(detail.pid, container_id, self._proc):
+            return None
+        return await asyncio.to_thread(
+            changed_directories, self._proc / str(detail.pid), time.time() - within_s, ignored
+        )
+
     async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
         return await self._of_each(container_ids, "stats", {"stream": 0, "one-shot": 1}, docker_stats.usage_of)
 

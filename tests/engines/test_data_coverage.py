@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,11 @@ TIMEOUT_S = 180.0
 WRITTEN = {"db/1": "/rows/mark", "fetcher/1": "/new/mark", "sorter/1": "/library/films/mark", "offline/1": "/disk/mark"}
 READ = (*WRITTEN.items(), ("sorter/1", "/library/new/mark"), ("player/1", "/films/mark"))
 EARLIER = ("offline/1", "/disk/earlier"), ("player/1", "/films/earlier")
+LOOK = """
+import sys, pathlib
+from gary.runtime.writable_layer import changed_directories
+print(*changed_directories(pathlib.Path("/proc", sys.argv[1]), 0, ()))
+"""
 
 
 def application(own: Path, disk: Path) -> dict[str, Any]:
@@ -100,3 +106,14 @@ def check_predictions_without_mounts(hosts: Cluster, host: Host, directory: Path
         return all(text in status for text in (b"rows/1 fails over", b"bare/1 moves", b"it starts EMPTY"))
 
     hosts.eventually(is_predicted, TIMEOUT_S, "the status tells the two services apart")
+
+
+def test_a_replicated_service_without_a_data_mount_is_named_and_its_writes_are_found(hosts: Cluster) -> None:
+    require_btrfs()
+    (host,) = hosts.start_agents(1)
+    db = anywhere("sleep", "100000") | {"x-gary": {"replicate": True}, "tmpfs": ["/mounted"]}
+    answer = hosts.deploy(host, {"name": "shop", "services": {"db": db}})
+    assert "db has replicate but no data mount" in str(answer)
+    Inside(host, "db/1").run("sh", "-c", "for d in /data /tmp /mounted; do mkdir -p $d; echo row > $d/rows; done")
+    pid = host.docker("inspect", "--format", "{{.State.Pid}}", host.running()[0].id).strip()
+    assert host.machine.run([sys.executable, "-c", LOOK, pid]).split() == ["/data"]

@@ -44,6 +44,7 @@ def _has_no_section(row: Answer) -> bool:
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,
         ProblemCode.DATA_IGNORED,
+        ProblemCode.WRITES_OUTSIDE_MOUNTS,
     )
 
 

@@ -195,7 +195,7 @@ class Operator:
             from gary.core.client.image_volumes import anonymous_data_warnings
 
             warnings += anonymous_data_warnings(resolved["anonymous_data"], answer)
-        answer = _with_remarks(answer, warnings=warnings)
+        answer = _with_remarks(answer, warnings=[*resolved.get("warnings", ()), *warnings])
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],

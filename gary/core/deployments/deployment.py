@@ -22,7 +22,7 @@ from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.data.data_check import unheard_owners
 from gary.core.deployments.data.data_gate import DataGate
-from gary.core.deployments.data.finding_publisher import publish_findings
+from gary.core.deployments.data.finding_publisher import FindingPublisher
 from gary.core.deployments.data.home_nodes import uses_data
 from gary.core.deployments.data.home_records import RetainedDataReport, inherit_homes
 from gary.core.deployments.documents.document import Document, Draft
@@ -84,6 +84,7 @@ class Deployment:
             id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
         )
         self.data_gate = DataGate(id, here, self.replication)
+        self._findings = FindingPublisher(id, here, self.replication)
         self._renumbering = Renumbering(id, here)
         self._drains = Drains(id, here, self.replication, self.view, lambda: self.network_state)
         self.recruitment = Recruitment(id, here, self._renumbering, self.replication)
@@ -350,7 +351,7 @@ class Deployment:
             self._deploys.roll_back(now)
             self._deploys.propagate_secrets(now, wake_up)
             self.data_gate.advance(wake_up)
-            publish_findings(self.id, self._node, self.replication, self.data_gate.findings)
+            self._findings.publish(self.data_gate.findings)
             self._reconcile(self.state, now, wake_up)
             if self._deploys.roll_back(now):
                 wake_up.by(now)

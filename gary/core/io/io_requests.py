@@ -169,6 +169,16 @@ class MeasureLogs(IoRequest[Mapping[str, int | None]]):
 
 
 @dataclass(frozen=True, slots=True)
+class FindOutsideWrites(IoRequest[Sequence[str]]):
+    """Request for the directories outside a container's mounts in which files have changed in the last ``within_s``."""
+
+    runtime: str
+    container_id: str
+    within_s: float
+    ignored: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveVolume(IoRequest[None]):
     """Request to delete the volume ``name`` and all its data."""
 

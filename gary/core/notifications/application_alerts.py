@@ -129,6 +129,8 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(_about(Kind.UPDATE, id, problem.item), title, problem.cause, action, ROLLBACK_S)
         case ProblemCode.DATA_REPLACED | ProblemCode.DATA_LEFT_BEHIND:
             yield Alert(_about(Kind.OTHER_DATA, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
+        case ProblemCode.WRITES_OUTSIDE_MOUNTS:
+            yield Alert(_about(Kind.OUTSIDE_WRITES, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
         case ProblemCode.JOB_FAILED:
             yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
         case ProblemCode.REPLICAS_NOT_SPREAD | ProblemCode.DEPENDS_ON_ZONE:

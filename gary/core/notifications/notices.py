@@ -48,6 +48,7 @@ class Kind(StrEnum):
     OTHER_DATA = "other-data"
     SECOND_INSTANCE = "second-instance"
     UNREPLICATED = "unreplicated"
+    OUTSIDE_WRITES = "outside-writes"
     LATE = "late"
     UPDATE = "update"
     BACKUP = "backup"

@@ -6,6 +6,7 @@ node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of t
 for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
 another image. ``kept`` confirms that this node has understood the argument of that name. ``anonymous_data`` has the
 services that would lose their anonymous volumes with their host, unless the deploy replicates or adopts those.
+``warnings`` are about replication and backups without data.
 """
 
 from __future__ import annotations
@@ -89,6 +90,12 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         answer = await resolution.reply(TicketOwner(command.asker, command.operator))
     if anonymous := services_with_anonymous_data(here.node, state, spec, resolution.declared):
         answer["anonymous_data"] = anonymous
+    if spec.backup or any(service.replicate for service in spec.services):
+        from gary.core.commands.uncovered_data import uncovered_data_warnings
+
+        found = {name: volumes for name, volumes in answer.get("volumes", {}).items() if volumes is not None}
+        if warnings := uncovered_data_warnings(state, spec, resolution.declared | found):
+            answer["warnings"] = warnings
     return answer | ({"kept": True} if can_pin and given.get("kept") else {})
 
 

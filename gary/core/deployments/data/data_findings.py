@@ -15,6 +15,7 @@ class DataFinding:
     """``code`` is a ``ProblemCode``. ``name``: that of the ``DataMount``, or empty for all anonymous volumes.
 
     A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
+    One about writes outside the mounts has the ``name`` ``CONTAINER_ID:DIRECTORY``.
     Any other ``fix`` replaces the usual one for its code.
     """
 
@@ -28,6 +29,11 @@ class DataFinding:
     @property
     def is_about_instance(self) -> bool:
         return self.code in (ProblemCode.SECOND_INSTANCE, ProblemCode.SECOND_INSTANCE_SUSPECTED)
+
+    @property
+    def is_about_container(self) -> bool:
+        """Whether the finding ends with a container, and not with ``gary accept``."""
+        return self.is_about_instance or self.code == ProblemCode.WRITES_OUTSIDE_MOUNTS
 
 
 def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:

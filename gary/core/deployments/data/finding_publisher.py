@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from gary import formats
 from gary.core.deployments.data.data_findings import DataFinding
@@ -13,21 +15,37 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.identity import DeploymentId
 from gary.spec import RuntimeName
 
+if TYPE_CHECKING:
+    from gary.core.deployments.containers.outside_writes import OutsideWrites
 
-def publish_findings(
-    id: DeploymentId, here: MemberNode, replication: Replication, of_gate: Collection[DataFinding]
-) -> None:
-    """Write this node's findings to the document, if they have changed. Compose still has the data of a take-over."""
-    state = replication.state
-    if state.take_over or state.format < formats.UNKNOWN_KEYS:
-        return
-    published = {each for each in state.data_findings if each.node == here.node}
-    restoring = missing_files(state, here.node) if of_gate else ()
-    findings = {each for each in of_gate if each.slot not in restoring} | _second_instances(id, here, state, published)
-    if published != findings:
-        draft = replication.document.draft()
-        draft.record_findings(sorted(findings))
-        replication.write(draft, here.clock.now)
+
+class FindingPublisher:
+    def __init__(self, id: DeploymentId, here: MemberNode, replication: Replication) -> None:
+        self._id = id
+        self._node = here
+        self._replication = replication
+
+    def publish(self, of_gate: Collection[DataFinding]) -> None:
+        """Write this node's findings to the document, if they have changed. Compose has the data of a take-over."""
+        here, state = self._node, self._replication.state
+        if state.take_over or state.format < formats.UNKNOWN_KEYS:
+            return
+        published = {each for each in state.data_findings if each.node == here.node}
+        restoring = missing_files(state, here.node) if of_gate else ()
+        findings = {each for each in of_gate if each.slot not in restoring}
+        findings |= _second_instances(self._id, here, state, published)
+        if state.groups:
+            findings |= self._outside_writes.advance(state, published)
+        if published != findings:
+            draft = self._replication.document.draft()
+            draft.record_findings(sorted(findings))
+            self._replication.write(draft, here.clock.now)
+
+    @cached_property
+    def _outside_writes(self) -> OutsideWrites:
+        from gary.core.deployments.containers.outside_writes import OutsideWrites
+
+        return OutsideWrites(self._id, self._node)
 
 
 def _second_instances(

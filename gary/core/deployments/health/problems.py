@@ -265,6 +265,8 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                     "to read or change that data, use 'docker run --volumes-from' with the service's container; then "
                     f"move the directory away, or run: {accept}"
                 )
+            case ProblemCode.WRITES_OUTSIDE_MOUNTS:
+                title, fix = f"{name} writes files that a failover would lose", each.fix
             case ProblemCode.SECOND_INSTANCE:
                 title, fix = f"{name} runs twice on {names(each.node)}", each.fix
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:
