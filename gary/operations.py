@@ -160,7 +160,7 @@ DOCTOR = Operation("doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/do
 CLOCK = Operation("clock", {_NODE: "doctor.requests:clock"})
 DIAL_BACK = Operation("dial_back", {_NODE: "doctor.requests:Dials.dial_back"}, traits=_UNINTERRUPTIBLE)
 
-_JOIN = (Field("peer", address, None), Field("token", text(8192), None))
+_JOIN = (Field("peer", address, None), Field("token", text(8192), None), Field("work_alone", flag, False))
 JOIN = Operation("join", {_SOCKET: "join:join"}, "POST /v1/join", *_JOIN, traits=_OWN_NODE | _UNINTERRUPTIBLE)
 _LEAVE = (Field("timeout_s", seconds(), LEAVE_TIMEOUT_S), Field("abandon_data", flag, False))
 LEAVE = Operation("leave", {_SOCKET: "leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE)
@@ -233,6 +233,7 @@ REMOVE_RECEIVER = Operation(
 TEST_RECEIVERS = Operation(
     "test_receivers", {_CLUSTER_ADMIN: "notifications:test"}, "POST /v1/receivers/test", _RECEIVER[1]
 )
+SHARE_LOSSES = Operation("share_losses", {_NODE: "losses:merge"}, "", Field("hosts", array), Field("removed", array))
 SHARE_NOTICES = Operation("share_notices", {_NODE: "notifications:merge_notices"}, "", Field("notices", array))
 
 # The state of deployments

@@ -63,6 +63,7 @@ from gary.core.io.io_requests import (
     WatchPaths,
 )
 from gary.core.io.project_requests import StopOthers
+from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
 from gary.errors import StorageFailed
 from gary.host_faults import HostFault
@@ -73,7 +74,7 @@ from gary.runtime.base import Container, LogChunk, StartRequest
 from gary.runtime.docker_volumes import with_image_volumes
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.runtime.other_containers import OtherWriter
-from gary.storage.base import Write
+from gary.storage.base import DeleteRecord, PutRecord, Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
 from simulations.clock import Clock
@@ -331,8 +332,11 @@ class Driver:
     def _persist(self, host: Host, life: int, effect: Persist) -> None:
         if host.timing.write_factor > 1.0:
             self._counters["writes_slow"] += 1
+        # Nothing waits for these records. They draw no latency, so that they leave a seed's other latencies alone.
+        names = {write.key if isinstance(write, PutRecord | DeleteRecord) else "" for write in effect.writes}
+        write_s = 0.0 if names and names <= {KNOWN_HOSTS, PRESENT_AT} else host.timing.write()
         # Writes become durable one at a time, in the order they were issued.
-        host.written_at = max(self._clock.now, host.written_at) + host.timing.write()
+        host.written_at = max(self._clock.now, host.written_at) + write_s
         host.unwritten.append(effect.writes)
         self._clock.after(host.written_at - self._clock.now, self._write, host, life, effect.token)
 

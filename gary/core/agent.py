@@ -165,6 +165,7 @@ class Agent:
         """
         here = self.here
         here.clock.now = now
+        here.losses.save()
         here.backups.prepare_exit(lambda: here.replicator.prepare_exit(handover_s, lambda: here.emit([Exit()])))
         return self._finish()
 
@@ -224,6 +225,8 @@ class Agent:
             case "observe":
                 here.observe()
                 here.emit([SetAlarm(alarm, OBSERVE_S)])
+                here.losses.review()
+                here.trust.hold.review()
         return self._finish()
 
     def persisted(self, token: int, now: float) -> list[Effect]:

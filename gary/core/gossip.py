@@ -89,6 +89,7 @@ class Gossip:
                     here.trust.ledger_sync.mark_differs(node)
                 case Forgotten(node):
                     self.have_peers_changed = True
+                    here.losses.node_forgotten(node)
                     here.cluster.forget(node)
                     del here.invited_slots[node]
                     here.record_peer_data(node, ())
@@ -106,7 +107,11 @@ class Gossip:
             here.requests.gone(node)
             self.inbox.gone(node)
         here.cluster.log_status_change(node, member.status, before)
+        if status is Status.LEFT:
+            here.losses.node_left(node)
         if change is NodeChange.CAME:
+            here.losses.node_came(node)
+            here.trust.hold.end_soon_if_accepted()
             self._notify_of_removals(node)
         if status is Status.DEAD and before is not Status.DEAD:
             here.restart_grace.consider(node)
@@ -155,6 +160,7 @@ class Gossip:
                 here.members_changed(node, change)
             if node in here.enrolment.peers and profile.name != here.enrolment.name_of(node):
                 self.have_peers_changed = True
+            here.losses.advertised(node, advertisement.names)
             here.peer_advertised(node, advertisement.names)
             here.record_peer_data(node, profile.keeps)
             here.settle(profile.settled)

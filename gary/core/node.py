@@ -42,6 +42,7 @@ from gary.core.io.effects import Effect, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
 from gary.core.key_access import KeyAccess
 from gary.core.known_directories import KnownDirectories
+from gary.core.losses import Losses
 from gary.core.messaging.messages import Gone
 from gary.core.messaging.outbox import Outbox
 from gary.core.messaging.rpc import Requests
@@ -199,6 +200,7 @@ class Node:
             boot.host_epoch,
         )
         self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
+        self.losses = Losses(self, stored.records[Table.NODE], self.standing.ledger.expulsions)
         self.cluster: Cluster = Cluster(
             self.node,
             self.boot_epoch,
@@ -206,9 +208,9 @@ class Node:
             self.engines,
             self.advertising,
             self.events.tell,
-            self.enrolment.name_of,
+            self.losses.name_of,
         )
-        self.trust = Trust(self)
+        self.trust = Trust(self, stored_records.read_present_at(stored.records[Table.NODE]))
         self.restart_grace = AgentRestartGrace(
             self.clock,
             self.cluster,
@@ -332,6 +334,7 @@ class Node:
             return
         self.trust.complete_join(issuer, tls_key, approval, entered, refused)
         if is_another:
+            self.losses.hosts.clear()
             self.upgrade.join()
             self.write_upgrade()
 
@@ -387,6 +390,7 @@ class Node:
     def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""
         self.cluster.expel(node)
+        self.losses.node_left(node)
         self.check_access()  # The errors must be sent while the node is still in the membership list.
         self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
@@ -427,6 +431,10 @@ class Node:
     @property
     def is_expelled(self) -> bool:
         return self.node in self.standing.ledger.expulsions
+
+    @property
+    def is_on_hold(self) -> bool:
+        return self.trust.hold.is_on
 
     # Containers
 
@@ -595,6 +603,7 @@ class Node:
     def drop_removed(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
         """Drop a removed deployment from this node, and store a tombstone for its ``instances``."""
         name = self.deployments[deployment].name
+        self.losses.removed_here(deployment)
         self._drop(deployment, self.tombstones.add(deployment, instances))
         self.events.tell(
             "removed", "the deployment was removed, and its containers on this node are gone", deployment=name

@@ -21,8 +21,8 @@ from simulations.cluster import Cluster
 QUIET_BYTES_PER_S = 1_000.0
 """The traffic limit for an idle agent, which sends pings, acks and occasional document comparisons."""
 
-WRITES_MAX = 2
-"""The disk writes allowed per idle agent, plus one per document, for flushing its peer list and last updates."""
+WRITES_MAX = 4
+"""The disk writes allowed per idle agent, plus one per document, for its own records and last updates."""
 
 GROUP_BYTES_PER_S = 1_000.0
 """The traffic limit for the leases and snapshots of one replicated group, summed over all agents."""

@@ -81,6 +81,7 @@ class Member:
     is_draining: bool = False
     is_isolated: bool = False
     is_expelled: bool = False
+    is_on_hold: bool = False
     expelled: tuple[NodeId, ...] = ()
     former: tuple[NodeId, ...] = ()
     left_deployments: list[DeploymentId] = field(default_factory=list)

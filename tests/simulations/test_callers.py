@@ -32,7 +32,7 @@ _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats lock_repository_creation order search_paths search_project share_notices version
-    check_grant end_left_groups export_left_data report_left_data search_data
+    check_grant end_left_groups export_left_data report_left_data search_data share_losses
 """
 PERMITTED = {
     "socket": f"""
@@ -81,6 +81,7 @@ AFTER_0_14 = {
     "search_data",
     "end_left_groups",
     "share_notices",
+    "share_losses",
 }
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"

@@ -128,11 +128,13 @@ def test_a_replaced_host_is_expelled_by_the_id_in_the_hint_which_ends_its_alarm(
     assert phone.during(QUIET_S) == [f"Resolved: {lost.name} is down"]
 
 
-def test_the_alarm_of_a_lost_host_ends_when_the_cluster_forgets_it() -> None:
+def test_the_alarm_of_a_lost_host_lasts_until_it_is_expelled_although_gossip_forgets_it() -> None:
     cluster = cluster_of(3, 1, swim=SwimConfig(forget_after_s=200.0))
     phone, lost = Phone(cluster), cluster.hosts[2]
     cluster.kill(lost)
-    assert phone.during(200.0) == [f"{lost.name} is down"]
+    assert phone.during(200.0 + QUIET_S) == [f"{lost.name} is down"]
+    cluster.restart(cluster.hosts[0])
+    cluster.answer(cluster.hosts[0], "expel", {"node": lost.name})
     assert phone.during(QUIET_S) == [f"Resolved: {lost.name} is down"]
 
 

@@ -42,9 +42,22 @@ def join(
     token_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="File that contains the token, or - for standard input.")
     ] = None,
+    work_alone: Annotated[
+        bool,
+        typer.Option(
+            "--work-alone",
+            help="Do not join, but end the hold of a node that the others reject. It then runs its applications and "
+            "their backups from its own data, so make sure that no other host runs them.",
+        ),
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Join this node to a cluster, with a token from 'gary invite'."""
+    if work_alone:
+        if peer or token or token_file:
+            raise BadInput("cannot use --work-alone with an address or a token")
+        _work_alone(context, as_json=as_json)
+        return
     if peer is not None:
         peer = _address(peer)
     given = _token(token, token_file)
@@ -64,6 +77,14 @@ def join(
         warn_about_duplicate_name(
             f"this node and the node at {', '.join(namesakes)} are both named {answer.get('name')!r}"
         )
+
+
+def _work_alone(context: typer.Context, *, as_json: bool) -> None:
+    answer = client(context).call(ops.JOIN, work_alone=True)
+    if as_json:
+        print_json(answer)
+    else:
+        print_stdout("this node is no longer on hold, and works without the nodes that reject it")
 
 
 def _address(text: str) -> str:

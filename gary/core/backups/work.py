@@ -15,6 +15,7 @@ from gary.core.deployments.data.backup_history import due_at_s, last_record
 from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy
+from gary.core.trust.hold_texts import ON_HOLD
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID
@@ -39,11 +40,11 @@ class BackupWork:
         self._timer: tuple[int, float] | None = None
         """The ID of the schedule's timer, and its time."""
 
-    def drop(self) -> None:
+    def drop(self, reason: str = "the application or its backup settings were removed") -> None:
         self._set_timer(math.inf)
         for task in (self.run, self.slots, self.restorer):
             if task is not None and task.job is not None:
-                task.job.abort("the application or its backup settings were removed")
+                task.job.abort(reason)
 
     def advance(self, backup: Backup) -> None:
         deployment = self.deployment
@@ -54,6 +55,9 @@ class BackupWork:
             if self.restorer.job is not None:
                 self.restorer.job.abort("a newer restore replaced it")
             self.restorer = None
+        if self._node.is_on_hold:
+            self.drop(ON_HOLD)
+            return
         if self._node.is_expelled or not (
             deployment.replication.is_synced and deployment.replication.is_synced_with_all
         ):

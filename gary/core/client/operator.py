@@ -435,7 +435,8 @@ class Operator:
             elif summary.code is not ErrorCode.NOT_FOUND:
                 unanswered.append(str(place.get("deployment")))
         ordered = sorted(found, key=lambda summary: str(summary.get("name")))
-        return {"deployments": ordered, "unanswered": sorted(unanswered), "withheld": sorted(withheld)}
+        lost = {"lost": answer["lost"]} if answer.get("lost") else {}
+        return {"deployments": ordered, "unanswered": sorted(unanswered), "withheld": sorted(withheld), **lost}
 
     def _with_withheld_slots(self, item: Mapping[str, Any]) -> Mapping[str, Any]:
         """Complete the result of a drain with the stateful slots that the local agent may not see.

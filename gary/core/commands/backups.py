@@ -30,6 +30,7 @@ from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, RestoreContent, Snapshot
 from gary.core.tasks import TaskFailed
+from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 from gary.spec import Backup, Restore, Spec
@@ -45,6 +46,9 @@ _GIVEN_SECRET = "backup"
 async def backup(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """Have the coordinator make a backup, and follow it. It continues if the client disconnects."""
     check_not_expelled(here)
+    if here.is_on_hold:
+        hint = f"run the command on another node; {HOLD_OVERRIDE}"
+        raise CommandError(ErrorCode.REFUSED, f"cannot back up {deployment.name}: {ON_HOLD}", hint)
     _settings_of(deployment)
     job, node, arguments = Job(here), coordinator(deployment.state, deployment.view()), {"deployment": deployment.id}
     with _reporting(command, job, f"cannot back up {deployment.name}: "):

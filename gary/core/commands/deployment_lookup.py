@@ -96,14 +96,15 @@ def _elsewhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError:
     """
     others = _others(here, id)
     alive = [node for node in others if node in here.cluster.alive]
-    if not others or (not alive and here.tombstones.instances(id)):
+    lost = [] if alive else here.losses.lost().get(id, [])
+    if not lost and (not others or (not alive and here.tombstones.instances(id))):
         return no_such_deployment(app)
     if not alive:
-        names = ", ".join(here.cluster.display_name(node) for node in others)
+        names = ", ".join(here.cluster.display_name(node) for node in sorted({*others, *lost}))
         message = f"{_named(app)} is stored only on unreachable nodes: {names}"
         hint = (
             "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
-            "each to free the name"
+            f"each to free the name; the deployment's ID is {id[:8]}"
         )
         return CommandError(ErrorCode.UNAVAILABLE, message, hint)
     message = f"{_named(app)} is not stored on this node, but on {', '.join(map(here.cluster.display_name, alive))}"

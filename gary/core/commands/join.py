@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted
-from gary.core.tasks import Future, TaskFailed, TimedOut
+from gary.core.tasks import Future, TaskFailed, TimedOut, wait_for
 from gary.core.trust import tokens
 from gary.core.trust.tokens import BadToken, Token
 from gary.errors import CommandError, ErrorCode
@@ -19,6 +19,8 @@ _REINVITE_HINT = "run 'gary invite' on a node of the cluster to create a new inv
 
 async def join(here: CommandedNode, command: Command) -> Json:
     """Join a cluster with an invitation token, or without one if this node already has a certificate for it."""
+    if command["work_alone"]:
+        return await _work_alone(here)
     token, peer = _token(here, command), command["peer"] or ""
     if here.joining is not None:
         raise CommandError(
@@ -48,6 +50,14 @@ async def join(here: CommandedNode, command: Command) -> Json:
         raise CommandError(code, message, _ip_version_hint(here.swim.address, failure) or hint)
     here.events.tell("member", f"joined a cluster of {counted(len(here.cluster.alive), 'node')}")
     return _membership(here)
+
+
+async def _work_alone(here: CommandedNode) -> Json:
+    if not here.is_on_hold:
+        raise CommandError(ErrorCode.CONFLICT, "this node is not on hold", "'gary doctor' shows its problems")
+    here.trust.hold.override()
+    await wait_for(here.persist, [])
+    return {"joined": False, "nodes": len(here.cluster.alive)}
 
 
 def _token(here: CommandedNode, command: Command) -> Token | None:

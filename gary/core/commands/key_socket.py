@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import command_recipients, find_deployment, locate, locate_others
 from gary.core.commands.deployment_lookup import holders as other_holders
+from gary.core.commands.losses import unanswered
 from gary.core.commands.node_interface import CommandedNode
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId
@@ -18,7 +19,7 @@ async def ps(here: CommandedNode, command: Command) -> Json:
     return {
         "deployments": [],
         "elsewhere": [place for place in places if place["holders"]],
-        "unanswered": [place["deployment"] for place in places if not place["holders"] and not place["removed"]],
+        **unanswered(here, places),
     }
 
 

@@ -23,6 +23,7 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect
 from gary.core.key_access import KeyAccess
+from gary.core.losses import Losses
 from gary.core.messaging.rpc import Requests
 from gary.core.moves.manager import MoveManager
 from gary.core.networks.networking import Networking
@@ -86,6 +87,7 @@ class CommandedNode(Protocol):
     trust: Trust
     deployments: dict[DeploymentId, Deployment]
     tombstones: Tombstones
+    losses: Losses
     retained_data: RetainedData
     data_uses: DataUses
     networks: Networking
@@ -96,6 +98,10 @@ class CommandedNode(Protocol):
     addresses: AddressManager
     backups: BackupManager
     notifications: NotificationManager | None
+
+    @property
+    def is_on_hold(self) -> bool:
+        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
 
     @property
     def is_expelled(self) -> bool:

@@ -35,11 +35,10 @@ async def nodes(here: CommandedNode, command: Command) -> Json:
     for row in host_problem_rows(here):
         problems.setdefault(row["node"], []).append(row)
     described = (_describe(here, member, problems.get(member.node, [])) for member in members)
-    # Since its start, the agent has heard nothing of these peers from its disk.
-    unseen = sorted(
-        node for node in here.enrolment.peers if not here.cluster.knows(node) and node not in here.cluster.left
-    )
-    stored = [{"node": node, "name": names(node), "address": here.enrolment.peers[node]} for node in unseen]
+    # Gossip has forgotten these peers, or has heard nothing of them since the agent started.
+    addresses = here.losses.addresses()
+    unseen = sorted(node for node in addresses if not here.cluster.knows(node) and node not in here.cluster.left)
+    stored = [{"node": node, "name": names(node), "address": addresses[node]} for node in unseen]
     return {"nodes": [*described, *expelled], **({"unseen": unseen, "unseen_nodes": stored} if unseen else {})}
 
 

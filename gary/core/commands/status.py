@@ -10,6 +10,7 @@ from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
+from gary.core.commands.losses import unanswered
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
 from gary.core.commands.problem_json import verdict
@@ -40,7 +41,7 @@ async def ps(here: CommandedNode, command: Command) -> Json:
     return {
         "deployments": sorted(own, key=lambda summary: str(summary["name"])),
         "elsewhere": [place for place in elsewhere if place["holders"]],
-        "unanswered": [place["deployment"] for place in elsewhere if not place["holders"] and not place["removed"]],
+        **unanswered(here, elsewhere),
     }
 
 

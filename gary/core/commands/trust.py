@@ -139,7 +139,7 @@ async def plan(here: CommandedNode, command: Command) -> Json:
 def _find_node(here: CommandedNode, wanted: str) -> NodeId:
     """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""
     # A deployment remembers a node for longer than gossip does, and may be waiting for it.
-    nodes = [*here.enrolment.peers, *(node for each in here.deployments.values() for node in each.state.members)]
+    nodes = [*here.losses.addresses(), *(node for each in here.deployments.values() for node in each.state.members)]
     nodes += (member.node for member in here.swim.members())
     names = {node: here.cluster.display_name(node) for node in nodes}
     names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
@@ -151,8 +151,9 @@ def _find_node(here: CommandedNode, wanted: str) -> NodeId:
 
 def _dead_nodes(here: CommandedNode) -> str:
     """List the dead nodes for a hint. A node that has joined since their death does not know their names."""
-    addresses = {**here.enrolment.peers, **{member.node: member.address for member in here.swim.members()}}
-    dead = [f"{node[:8]} at {addresses[node]}" for node in here.cluster.away() if node in addresses]
+    addresses = {**here.losses.addresses(), **{member.node: member.address for member in here.swim.members()}}
+    down = sorted(node for node in addresses.keys() - here.cluster.left if node not in here.cluster.alive)
+    dead = [f"{node[:8]} at {addresses[node]}" for node in down]
     return f"to expel a dead node, give its ID: {listed(dead)}" if dead else ""
 
 

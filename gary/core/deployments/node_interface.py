@@ -277,6 +277,10 @@ class MemberNode(Protocol):
         """The factor for timeouts that wait for peers, which are slow after an event that affects many deployments."""
 
     @property
+    def is_on_hold(self) -> bool:
+        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
+
+    @property
     def is_expelled(self) -> bool:
         """Whether this node was expelled from the cluster. It keeps its containers, but accepts no new slots."""
 

@@ -10,6 +10,7 @@ from gary.core.deployments.health.problems import host_problems
 from gary.core.notifications.io_requests import DiskSpace
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import Alert, Kind, Subject
+from gary.core.trust.hold_texts import HOLD_EFFECT
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 
@@ -34,18 +35,19 @@ def patience_for(here: NotifyingNode, node: NodeId) -> float:
 
 def gone_nodes(here: NotifyingNode) -> frozenset[NodeId]:
     """Return the nodes that have left or were expelled, and those whose host is back with a new ID."""
-    away = list(filter(None, map(here.swim.member, here.cluster.away())))
-    in_use = {member.address for member in here.swim.members() if member.status.live} if away else set()
-    return here.cluster.left | {member.node for member in away if member.address in in_use}
+    return here.cluster.left | here.losses.find_replaced()
+
+
+def is_offline(here: NotifyingNode) -> bool:
+    """An agent that has started on a full disk contacts no peers, so it knows nothing about them."""
+    return HostFault.STATE_UNWRITABLE in here.cluster.faults.get(here.node, ())
 
 
 def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
     """Yield the alerts that every node can see. A drained host is under maintenance, and has none."""
     cluster, gone = here.cluster, gone_nodes(here)
-    # An agent that has started on a full disk contacts no peers, so it knows nothing about them.
-    is_offline = HostFault.STATE_UNWRITABLE in cluster.faults.get(here.node, ())
     for node in cluster.away():
-        if node not in gone and (cluster.knows(node) or not is_offline):
+        if node not in gone and (cluster.knows(node) or not is_offline(here)):
             detail = (
                 "Other hosts take over what they can. Check its power, its network and its agent. If it is lost, "
                 "give a new host its name, and add that with 'gary setup'."
@@ -58,6 +60,8 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
                 "Run: gary nodes",
                 patience_s,
             )
+    if not is_offline(here):
+        yield from _of_lost_deployments(here)
     view = cluster.view(State())
     for node in sorted({*view.faults, *view.unreachable}):
         name = cluster.display_name(node)
@@ -65,6 +69,24 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
             subject, title = Subject(Kind.FAULT, "", node, problem.code), f"{name} is broken: {problem.cause}"
             patience_s = math.inf if cluster.is_drained(node) else FAULT_S
             yield Alert(subject, title, f"On that host, {problem.fix}.", f"Run on {name}: gary doctor", patience_s)
+
+
+def _of_lost_deployments(here: NotifyingNode) -> Iterator[Alert]:
+    for id, nodes in here.losses.lost().items():
+        names = " or ".join(map(here.cluster.display_name, nodes))
+        detail = (
+            f"No other host can run it, or knows its name. Bring back {names}. "
+            "If that is impossible, expel each, and then deploy or restore the application."
+        )
+        title = f"deployment {id[:8]} is stored only on hosts that are down"
+        patience_s = max(UNSEEN_S, min(patience_for(here, node) for node in nodes))
+        yield Alert(Subject(Kind.LOST_DEPLOYMENT, item=id), title, detail, "Run: gary doctor", patience_s)
+
+
+def of_hold(node: NodeId, name: str) -> Alert:
+    title = f"{name} is on hold: other nodes reject its certificate"
+    detail = f"It has missed a rotation of the CA, or the clock of a host is wrong by days. It {HOLD_EFFECT}."
+    return Alert(Subject(Kind.REJECTED, "", node), title, detail, f"Run on {name}: gary doctor", LOST_S, is_local=True)
 
 
 def of_disks(node: NodeId, name: str, disks: Sequence[DiskSpace]) -> Iterator[Alert]:

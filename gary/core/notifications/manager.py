@@ -169,9 +169,8 @@ class NotificationManager:
         """
         here, id = self._node, subject.deployment
         if not id:
-            return (
-                sorted({*self._find_watchers(), subject.node}) if subject.kind == Kind.DISK else self._find_watchers()
-            )
+            is_local = subject.kind in (Kind.DISK, Kind.REJECTED)
+            return sorted({*self._find_watchers(), subject.node}) if is_local else self._find_watchers()
         if (deployment := here.deployments.get(id)) is not None and not deployment.state.is_removed:
             return self._members.get(id, [])
         is_removed = deployment is not None or id in here.tombstones
@@ -223,7 +222,9 @@ class NotificationManager:
 
     def _find_alerts(self) -> Iterator[Alert]:
         here = self._node
-        if here.node in self._find_watchers():
+        if here.is_on_hold:  # Its peers are not down, and its documents are outdated.
+            yield host_alerts.of_hold(here.node, here.cluster.display_name(here.node))
+        elif here.node in self._find_watchers():
             yield from host_alerts.of_hosts(here)
         yield from host_alerts.of_disks(here.node, here.cluster.display_name(here.node), self._disks or ())
         for id, deployment in here.deployments.items():
@@ -235,13 +236,15 @@ class NotificationManager:
         """Whether this node's document can be trusted. A node that cannot save it does not sync it."""
         here = self._node
         is_stuck = here.node in here.cluster.faults and here.node in deployment.view().unwritable
-        return deployment.replication.is_synced and not is_stuck
+        return deployment.replication.is_synced and not is_stuck and not here.is_on_hold
 
     def _can_judge(self, subject: Subject, gone: frozenset[NodeId]) -> bool:
         """Whether this node would have an alert for ``subject`` if the problem still existed."""
         here, deployment = self._node, self._node.deployments.get(subject.deployment)
-        if subject.kind not in tuple(Kind) or here.clock.now < self._started_at + SLOW_S:
+        if subject.kind not in tuple(Kind) or here.clock.now < self._started_at + SLOW_S or here.is_on_hold:
             return False
+        if subject.kind == Kind.LOST_DEPLOYMENT:
+            return not host_alerts.is_offline(here)
         if deployment is not None:
             is_undecided = application_alerts.is_undecided(here.node, deployment.state, subject)
             return self._is_up_to_date(deployment) and not is_undecided
@@ -251,8 +254,7 @@ class NotificationManager:
             return self._disks is not None
         if subject.node in here.cluster.alive:
             return subject.kind != Kind.DISK
-        # Nobody can expel a node that gossip has forgotten, so its alarm must end with that.
-        return subject.node in gone or subject.node not in here.cluster.away()
+        return subject.node in gone
 
     def _measure_disks(self) -> None:
         def measured(disks: Sequence[DiskSpace] | None) -> None:

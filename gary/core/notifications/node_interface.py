@@ -10,6 +10,7 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.events import EventLog
+from gary.core.losses import Losses
 from gary.core.networks.networking import Networking
 from gary.core.replication.manager import ReplicationManager
 from gary.core.stored.tombstones import Tombstones
@@ -30,8 +31,13 @@ class NotifyingNode(Protocol):
     cluster: Cluster
     deployments: dict[DeploymentId, Deployment]
     tombstones: Tombstones
+    losses: Losses
     networks: Networking
     replicator: ReplicationManager
+
+    @property
+    def is_on_hold(self) -> bool:
+        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
 
     @property
     def is_expelled(self) -> bool: ...

@@ -39,6 +39,8 @@ class Kind(StrEnum):
 
     LOST = "lost"
     PROMOTE = "promote"
+    REJECTED = "rejected"
+    LOST_DEPLOYMENT = "lost-deployment"
     FAULT = "fault"
     DISK = "disk"
     FAILOVER = "failover"

@@ -58,6 +58,7 @@ from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
 from gary.core.stored import stored_records
+from gary.core.trust.hold_texts import ON_HOLD
 from gary.data.base import DataMount
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
@@ -453,6 +454,8 @@ class Participant:
             or self.is_dropped
         ):
             return "it is shutting down or leaving the cluster"
+        if here.is_on_hold and self.record.home != here.node:
+            return ON_HOLD
         if obstacle := self.host_obstacle() or self.writes.error:
             return obstacle
         if self.record.home != here.node and (uncopied := data_left_behind(self.state, self.slots)):

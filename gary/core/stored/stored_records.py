@@ -11,6 +11,8 @@ The records, by table and name:
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
                  drained            present while an operator has drained the node
                  notices            [notice, ...]: what the receivers of notifications were told (``notices``)
+                 known_hosts        [cluster, [[node, name, address, [deployment, ...], is_replaced], ...]] (``losses``)
+                 present_at         the Unix time at which the node last knew that it was not absent (``trust.hold``)
     peer         <node>             the peer's last known address
     tombstone    <deployment>       [instance, ...]: the permanently removed instances
     trust        root               [public key, certificate] of the cluster's first root CA
@@ -43,6 +45,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import msgpack
 
@@ -52,6 +55,8 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
 _NOTICES, _DIRECTORIES = "notices", "directories/"
+KNOWN_HOSTS, PRESENT_AT = "known_hosts", "present_at"
+_TEXT_LENGTH_MAX = 300
 _HOMES, _FAILURE, _GROUP = "homes/", "failure/", "group/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
@@ -146,6 +151,14 @@ def put_notices(notices: Sequence[object]) -> Write:
     return _put(Table.NODE, _NOTICES, notices) if notices else DeleteRecord(Table.NODE, _NOTICES)
 
 
+def read_present_at(records: Records) -> int:
+    return _read_number(records.get(PRESENT_AT, b""))
+
+
+def put_present_at(at_s: int) -> Write:
+    return _put(Table.NODE, PRESENT_AT, at_s)
+
+
 def put_cluster(cluster: bytes, secret: bytes) -> list[Write]:
     return [PutRecord(Table.NODE, _CLUSTER, cluster), PutRecord(Table.NODE, _SECRET, secret)]
 
@@ -191,6 +204,36 @@ def read_peer_names(records: Records) -> dict[NodeId, str]:
 
 def put_peer_names(names: Mapping[NodeId, str]) -> Write:
     return _put(Table.NODE, _PEER_NAMES, sorted(names.items()))
+
+
+class KnownHost(NamedTuple):
+    """A peer and the deployments that it stores. ``is_replaced``: another node has taken its address."""
+
+    node: NodeId
+    name: str
+    address: str
+    deployments: tuple[DeploymentId, ...] = ()
+    is_replaced: bool = False
+
+
+def decode_known_hosts(rows: Iterable[object]) -> Iterator[KnownHost]:
+    """Yield the valid ones of ``rows``."""
+    for row in rows:
+        match row:
+            case [str(node), str(name), str(address), [*ids], bool(is_replaced), *_] if is_node_id(node):
+                if all(isinstance(text, str) and len(text) <= _TEXT_LENGTH_MAX for text in (name, address, *ids)):
+                    yield KnownHost(node, name, address, tuple(map(str, ids)), is_replaced)
+
+
+def read_known_hosts(records: Records, cluster: bytes) -> list[KnownHost]:
+    match unpack_or_none(records.get(KNOWN_HOSTS, b"")):
+        case [stored_cluster, list(rows), *_] if stored_cluster == cluster:
+            return list(decode_known_hosts(rows))
+    return []
+
+
+def put_known_hosts(cluster: bytes, hosts: Sequence[KnownHost]) -> Write:
+    return _put(Table.NODE, KNOWN_HOSTS, [cluster, hosts]) if hosts else DeleteRecord(Table.NODE, KNOWN_HOSTS)
 
 
 def read_tombstone(raw: bytes) -> tuple[str, ...]:

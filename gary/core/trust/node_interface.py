@@ -50,6 +50,8 @@ class TrustNode(Protocol):
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
         """Write ``writes`` to disk, then call ``after``."""
 
+    def evaluate_all(self) -> None: ...
+
     def announce_trust_state(self) -> None:
         """Announce to peers whether this node holds the CA key, and the hash of its trust ledger."""
 

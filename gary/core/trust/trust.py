@@ -14,6 +14,7 @@ from gary.core.stored.stored_records import put_peer
 from gary.core.tasks import wait_for
 from gary.core.trust.ca_rotation import CaRotation
 from gary.core.trust.callbacks import OnDone, OnFailure
+from gary.core.trust.hold import Hold
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import (
     Approval,
@@ -60,8 +61,9 @@ REINVITE = "To rejoin, run 'gary invite' on another node, then 'gary join --toke
 
 
 class Trust:
-    def __init__(self, here: TrustNode) -> None:
+    def __init__(self, here: TrustNode, present_at_s: int = 0) -> None:
         self._node = here
+        self.hold = Hold(here, present_at_s)
         self.registrar = Registrar(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
         self.renewal = Renewal(here, self.ledger_sync.repeat_revocations)
@@ -138,7 +140,10 @@ class Trust:
         down. A clock that is so far behind that certificates are not valid yet causes the same TLS error.
         """
         here = self._node
-        if not (reason.startswith(NOT_TRUSTED) and address in here.enrolment.addresses and here.cluster.is_isolated):
+        if not (reason.startswith(NOT_TRUSTED) and address in here.enrolment.addresses):
+            return
+        self.hold.rejected_by(address)
+        if not here.cluster.is_isolated:
             return
         if self.clock_behind_s:
             self._warn_about_clock()

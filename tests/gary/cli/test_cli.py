@@ -497,6 +497,7 @@ def test_scale_waits_like_deploy(agent: AgentDouble, commands: PreparedCommands)
         ["logs", "shop/"],
         ["logs", "a/b/c/d"],
         ["join"],
+        ["join", "--work-alone", "node-1"],
         ["join", "--token", "gary1.abc", "--token-file", "token"],
         ["join", "node-1:x", "--token", "gary1.abc"],
         ["join", "--token-file", "/nowhere/token"],
@@ -522,7 +523,7 @@ def test_invalid_arguments_are_rejected_before_any_request_is_sent(
 )
 def test_join_adds_the_default_port(agent: AgentDouble, commands: PreparedCommands, typed: str, peer: str) -> None:
     gary(agent, "join", typed)
-    assert commands.given == [("join", {"peer": peer, "token": None})]
+    assert commands.given == [("join", {"peer": peer, "token": None, "work_alone": False})]
 
 
 def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
 from gary import operations as ops
 from gary.cli.client import UnixConnection
+from gary.core.stored.stored_records import put_peer, put_present_at
 from gary.core.trust.tokens import read
 from gary.errors import CommandError
+from gary.storage.sqlite import SqliteStorage
 from tests.gary.real_agents import WAIT_S, RealAgent
 
 pytestmark = pytest.mark.long
@@ -180,3 +183,30 @@ def test_a_new_root_ca_reaches_every_node_and_no_node_is_declared_dead(agents: l
         assert metrics(agent).get(deaths, 0) == earlier.get(deaths, 0), events(agent, "member")
     newcomer = invite(agents[3])
     assert read(newcomer).issuer == agents[3].client.call(ops.VERSION)["node"]
+
+
+def test_an_absent_host_is_missed_and_goes_on_hold_when_it_is_rejected(tmp_path: Path) -> None:
+    compose = "{name: shop, x-gary: {resilience: 1}, services: {web: {x-gary: {runtime: process}, command: sleep 600}}}"
+    with RealAgent(tmp_path / "node-1") as absent, RealAgent(tmp_path / "node-2") as other:
+        done = absent.gary("deploy", "-", given=compose)
+        assert done.returncode == 0, done.stderr
+        form_cluster([absent, other])
+        other.until(
+            lambda: all(row["deployments"] or row["self"] for row in other.client.call(ops.NODES)["nodes"]),
+            "no advertisement",
+        )
+        peer = put_peer(other.client.call(ops.VERSION)["node"], other.address)  # It is saved only after a second.
+        absent.lose_host()
+        other.stop()
+        other.start()
+        assert "is stored only on hosts that are down: node-1" in other.gary("ps").stdout
+
+        other.stop()
+        shutil.rmtree(other.state_dir)  # A new CA rejects at once, and a rotated one only after its overlap.
+        other.start()
+        with closing(SqliteStorage(absent.state_dir)) as storage:
+            storage.load()
+            storage.write([put_present_at(1), peer])
+        absent.start()
+        absent.until(lambda: any("is on hold" in each for each in events(absent, "trust")), "the node is not on hold")
+        assert "no longer on hold" in absent.gary("join", "--work-alone").stdout

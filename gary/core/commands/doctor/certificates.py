@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration
 from gary.core.commands.node_names import listed
+from gary.core.trust.hold_texts import HOLD_EFFECT, HOLD_OVERRIDE
 
 CERTIFICATE_LOW_S = 365 * 86_400.0
 CERTIFICATE_MIN_S = 30 * 86_400.0
@@ -45,6 +46,12 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
             Severity.OK,
             f"the certificate is from the current root CA and is valid for {format_duration(left_s)}",
         )
+
+
+def hold(facts: HostFacts) -> Iterable[Finding]:
+    if facts.is_on_hold:
+        why = f"peers reject it after a long absence, so it {HOLD_EFFECT}"
+        yield Finding("hold", Severity.PROBLEM, "this node is on hold", why, f"{_REINVITE}; {HOLD_OVERRIDE}")
 
 
 def roots(facts: HostFacts) -> Iterable[Finding]:

@@ -25,6 +25,14 @@ def applications(facts: HostFacts) -> Iterable[Finding]:
     return application_findings(facts.applications)
 
 
+def losses(facts: HostFacts) -> Iterable[Finding]:
+    for row in facts.lost:
+        hosts = ", ".join(f"{node['name']} (ID {node['node'][:8]})" for node in row["nodes"])
+        what = f"deployment {row['deployment'][:8]} is stored only on hosts that are down: {hosts}"
+        remedy = "bring one back; if all are lost for good, run 'gary expel ID' for each, then deploy or restore it"
+        yield Finding("applications", Severity.PROBLEM, what, "no other host can run it, or knows its name", remedy)
+
+
 def application_findings(summaries: Iterable[Mapping[str, Any]]) -> Iterable[Finding]:
     """Report the problems in rows of ``gary ps``, which may come from other nodes."""
     for summary in summaries:

@@ -33,6 +33,7 @@ from gary.core.commands.doctor.facts import (
     UpgradeFacts,
 )
 from gary.core.commands.doctor.host_access import needs_of
+from gary.core.commands.losses import lost_rows
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows, verdict
 from gary.core.commands.replication.group_json import GroupJson
@@ -231,6 +232,8 @@ class _Examination:
             host_problems=tuple(self._host_problems()),
             failed_conditions=frozenset(fault.condition for fault in here.conditions.faults),
             applications=tuple(sorted(self._applications, key=lambda summary: summary["name"])),
+            lost=tuple(lost_rows(here)),
+            is_on_hold=here.is_on_hold,
             disk=self._disk,
             write_failure=next(filter(None, failures), ""),
             engines=here.engines.facts(),
@@ -302,7 +305,7 @@ class _Examination:
             vouches=here.standing.vouches,
             lacks_secret=here.standing.lacks_secret and here.settings.vouches,
             others_until_s=tuple(until_s - wall_s for until_s in ledger.until_s() if until_s > wall_s),
-            is_refused=here.trust.is_left_behind,
+            is_refused=here.trust.is_left_behind or here.is_on_hold,
             is_expelled=here.node in expulsions,
             expelled=tuple(sorted(statements[0].name for statements in expulsions.values())),
             contested=tuple((first, other) for first, other in sorted(contested)),

@@ -232,6 +232,9 @@ class HostFacts:
     """Those of this host."""
     applications: tuple[Mapping[str, Any], ...] = ()
     """The ``name``, ``problems`` and ``other_problems`` of each application that this node is a member of."""
+    lost: tuple[Mapping[str, Any], ...] = ()
+    """The deployments that only down hosts store."""
+    is_on_hold: bool = False
     disk: DiskFacts | None = None
     write_failure: str | None = None
     """The error of the last disk write, or empty if the write succeeded."""

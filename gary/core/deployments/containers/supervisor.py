@@ -125,6 +125,8 @@ class SlotSupervisor:
         self._outages = Outages(here, lambda: replication.is_synced_with_all)
         self._manual_stops = ManualStops(id, here, self._operations)
         self._dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
+        self._ran_on_hold: set[Slot] = set()
+        """The slots that were running while this node was on hold. They are restarted as usual."""
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
@@ -309,6 +311,9 @@ class SlotSupervisor:
 
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Update the restart counters of this node's slots from their containers, and report failed containers."""
+        if self._node.is_on_hold:
+            present = (container for each in containers.values() for container in each)
+            self._ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
         stopped = self._observe_manual_stops(state, containers)
         own_slots, paused = set(), self.paused(state)
         self._uncopied = {}
@@ -623,6 +628,8 @@ class SlotSupervisor:
 
     def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
         """Return the dependency or network that the container waits for before it can start; empty if there is none."""
+        if self._node.is_on_hold and (service.schedule or promise.slot not in self._ran_on_hold):
+            return waiting_for("other nodes to accept this node's certificate; see 'gary doctor'")
         if state.take_over:
             error = f": {self.take_over.error}" if self.take_over and self.take_over.error else ""
             return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]

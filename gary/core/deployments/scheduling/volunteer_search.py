@@ -184,8 +184,8 @@ class Recruitment:
     # Placement
 
     def recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
-        """Look for nodes to run the unassigned slots, unless this node is expelled or cannot write to its disk."""
-        if self._node.is_expelled or self._replication.failure:
+        """Look for nodes to run the unassigned slots, unless this node is expelled, on hold or cannot write."""
+        if self._node.is_expelled or self._node.is_on_hold or self._replication.failure:
             return Placement()
         placement, look_at = self._step(state, view, current_assignments(state, view), draft, now)
         wake_up.by(look_at)

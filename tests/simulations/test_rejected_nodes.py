@@ -1,0 +1,99 @@
+"""A node that its peers reject after a long absence does not act on its outdated documents."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.errors import error_in
+from gary.spec import RestartCondition, RestartPolicy, Service
+from gary.storage.memory import MemoryStorage
+from simulations.host import Host
+from tests.simulations.support import first_of
+from tests.simulations.test_backups import DB, Site, on, shop
+from tests.simulations.test_notifications import Phone
+
+pytestmark = pytest.mark.long
+
+MONTHS_S = 180 * 86_400.0
+JOB = Service("job", image="job", schedule="* * * * *", restart=RestartPolicy(RestartCondition.NONE), timeout_s=5.0)
+WEB = Service("web", image="web", replicas=3)
+ALARM = "n2 is on hold: other nodes reject its certificate"
+
+
+def site_of(hosts: int, home: str) -> Site:
+    return Site(shop(on(DB, home), on(JOB, home), replace(WEB, replicas=hosts), schedule="*/2 * * * *"), hosts=hosts)
+
+
+def after_months(site: Site, *absent: Host, with_host: bool = True) -> None:
+    """The application is removed and the CA is rotated while ``absent`` are down."""
+    cluster, first = site.cluster, site.cluster.hosts[0]
+    cluster.run(5.0)
+    for host in absent:
+        cluster.kill(host, with_host)
+    cluster.run(10.0)
+    cluster.answer(first, "remove", {"app": "shop"})
+    cluster.answer(first, "rotate", {"overlap_s": 60.0})
+    cluster.run(70.0)
+    site.starts.clear()
+    for host in cluster.hosts:
+        host.wall_skew_s += MONTHS_S
+    for host in absent:
+        cluster.start(host)
+
+
+@pytest.mark.parametrize("with_host", first_of(True, False))
+def test_a_rejected_node_only_notifies_until_it_is_accepted(with_host: bool) -> None:
+    site = site_of(3, "n2")
+    cluster, (first, _, host), phone = site.cluster, site.cluster.hosts, Phone(site.cluster)
+    after_months(site, host, with_host=with_host)
+    phone.during(0.0)
+    before = cluster.running("db/1"), len(site.repository.snapshots)
+    titles = phone.during(130.0)
+    assert (site.starts, (cluster.running("db/1"), len(site.repository.snapshots))) == ([], before)
+    assert titles == [ALARM]
+    assert "--work-alone" in error_in(cluster.command(host, "backup", {"app": "shop"}).error).hint
+    assert "--work-alone" in str(cluster.answer(host, "doctor"))
+    assert not with_host or "accept this node" in str(cluster.answer(host, "status", {"app": "shop"}))
+    cluster.restart(host)
+    assert phone.during(40.0) == []
+    assert cluster.join(host, first).error is None
+    assert "Resolved" in phone.until(ALARM, 120.0)
+    assert (site.starts, cluster.running(), host.agent.here.is_on_hold) == ([], {}, False)
+
+
+def test_an_operator_can_let_a_rejected_node_work_alone() -> None:
+    site = site_of(3, "n2")
+    cluster, (first, _, host) = site.cluster, site.cluster.hosts
+    assert "not on hold" in error_in(cluster.command(first, "join", {"work_alone": True}).error).message
+    after_months(site, host)
+    cluster.run(10.0)
+    snapshots = len(site.repository.snapshots)
+    cluster.answer(host, "join", {"work_alone": True})
+    cluster.restart(host)
+    cluster.run(150.0)
+    assert {slot for slot, _ in site.starts} == {"db/1", "job/1", "web/1", "web/2", "web/3"}
+    assert len(site.repository.snapshots) > snapshots
+
+
+@pytest.mark.soak
+def test_two_nodes_that_return_together_do_not_end_each_others_hold() -> None:
+    site = site_of(4, "n2")
+    after_months(site, *site.cluster.hosts[2:])
+    site.cluster.run(200.0)
+    assert site.starts == []
+
+
+def test_the_survivor_of_two_works_on_when_a_reinstalled_host_rejects_it() -> None:
+    site = site_of(2, "n0")
+    cluster, (survivor, other) = site.cluster, site.cluster.hosts
+    cluster.kill(other)
+    for _ in range(3):
+        cluster.driver.skip_time(survivor, 5400.0)
+        cluster.run(31.0)
+    other.storage = MemoryStorage()
+    cluster.start(other)
+    cluster.restart(survivor)
+    cluster.run(10.0)
+    assert (survivor.agent.here.trust.is_left_behind, survivor.agent.here.is_on_hold) == (True, False)
