@@ -177,11 +177,22 @@ stop_the_agent() {
     override_the_unit
 }
 
+# After `docker stop`, a reinstalled agent would leave the container stopped. A kill fails if it has just exited.
+stop_container() {
+    set -- "$1" $(docker container inspect --format '{{or .Config.StopSignal "TERM"}} {{or .Config.StopTimeout 10}}' "$1")
+    docker kill --signal "$2" "$1" && timeout "$3.1" docker wait "$1" || docker kill "$1" || timeout 10 docker wait "$1"
+}
+
 # A committed image passes Gary's labels on to other containers, but those have other names.
 stop_the_containers() {
     if [ -S /run/docker.sock ]; then
         running=$(docker ps --filter label=gary.node --format '{{.Names}} {{.Label "gary.name"}}' | awk '$1 == $2 { print $1 }')
-        [ -z "$running" ] || logged docker stop $running
+        stops=
+        for name in $running; do
+            stop_container "$name" >/dev/null &
+            stops="$stops $!"
+        done
+        for stop in $stops; do wait "$stop"; done
     fi
     processes=/sys/fs/cgroup/system.slice/gary.service/cgroup.procs
     for signal in TERM KILL; do
