@@ -30,10 +30,10 @@ print(max(glob.glob((sysconfig.get_config_var("WHEEL_PKG_DIR") or e.__path__[0] 
     "$environment/bin/python" "$pip/pip" --quiet --disable-pip-version-check install --no-compile --only-binary :all: \
         --require-hashes --requirement "$packaging/requirements-agent.lock"
     cp -R "$code"/* "$libraries"
-    rm -rf "$libraries/joblib/test"
-    # Precompile, so that dpkg tracks every file and Gary starts quickly for users who cannot write bytecode there.
     # Gary highlights no source code, so it never imports the lexers that Rich depends on.
-    "$python" -m compileall -q -f -x '/pygments/lexers/[a-z]' -s "$root" -p / "$environment/lib"
+    rm -rf "$libraries/joblib/test" "$libraries"/pygments/lexers/[a-z]*.py "$libraries"/pygments/lexers/_*_builtins.py
+    # Precompile, so that dpkg tracks every file and Gary starts quickly for users who cannot write bytecode there.
+    "$python" -m compileall -q -f -s "$root" -p / "$environment/lib"
 }
 
 add_completion() {
