@@ -9,9 +9,11 @@ from dataclasses import replace
 
 from gary.core.agent import Agent
 from gary.core.replication.home.snapshot_schedule import INTERVAL_S_MIN
+from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.identity import service_of
 from gary.spec import Service
 from gary.spec.replication import Replicate
+from gary.storage.base import Table
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.expected import expected_slots
@@ -21,8 +23,8 @@ from simulations.cluster import Cluster
 QUIET_BYTES_PER_S = 1_000.0
 """The traffic limit for an idle agent, which sends pings, acks and occasional document comparisons."""
 
-WRITES_MAX = 4
-"""The disk writes allowed per idle agent, plus one per document, for its own records and last updates."""
+WRITES_MAX = 2
+"""The disk writes allowed per idle agent, plus one per document, for flushing its peer list and last updates."""
 
 GROUP_BYTES_PER_S = 1_000.0
 """The traffic limit for the leases and snapshots of one replicated group, summed over all agents."""
@@ -58,11 +60,13 @@ class IdleActivity(Checker):
         super().__init__()
         self._before: tuple[float, dict[tuple[str, str], int], dict[str, int], int] | None = None
         self._snapshots = self._minimums = 0
+        self._late_records: set[tuple[str, str, bytes | None]] = set()
 
     def begin(self, cluster: Cluster) -> None:
         """Record document sizes, write counts and traffic at the start of the idle period."""
         self._before = cluster.clock.now, _sizes(cluster), _writes(cluster), cluster.network.sent["bytes"]
         self._snapshots, self._minimums = _sequences(cluster)
+        self._late_records = _late_records(cluster)
 
     def end(self, cluster: Cluster) -> None:
         """Report documents that grew, and excessive snapshots, writes or traffic, during the idle period."""
@@ -83,10 +87,11 @@ class IdleActivity(Checker):
         if snapshots > sum(1 + math.ceil(idle_s / _interval_s(each.replicate)) for each in groups if each.replicate):
             self.found(cluster, f"the homes took {snapshots} snapshots while the cluster was idle")
         claims = _writes_for_claims(cluster)
+        late = Counter(name for name, _, _ in _late_records(cluster) - self._late_records)
         # Voters store a new minimum whenever a snapshot gets too old, which includes the extra ones of a recovery.
         for name, count in _writes(cluster).items():
             runs = sum(for_runs[id] + claims[id] for holder, id in sizes if holder == name)
-            if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs:
+            if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs + late[name]:
                 self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
         agents = max(1, len(cluster.live()))
         rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
@@ -150,6 +155,12 @@ def _sizes(cluster: Cluster) -> dict[tuple[str, str], int]:
         if host.agent is not None
         for id, deployment in host.agent.deployments.items()
     }
+
+
+def _late_records(cluster: Cluster) -> set[tuple[str, str, bytes | None]]:
+    """Return each host's records that are saved some time after their cause. Each may change once."""
+    hosts, keys = active_hosts(cluster), (KNOWN_HOSTS, PRESENT_AT)
+    return {(host.name, key, host.storage.record(Table.NODE, key)) for host in hosts for key in keys}
 
 
 def _writes(cluster: Cluster) -> dict[str, int]:
