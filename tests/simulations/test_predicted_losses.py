@@ -146,7 +146,8 @@ def trial(seed):
     cluster = random_cluster(rng, seed)
     for name in ("shop", "blog")[: rng.randint(1, 2)]:
         services = [each for n in range(rng.randint(1, 2)) for each in random_services(rng, f"s{n}", cluster)]
-        assert cluster.deploy(cluster.hosts[0], Spec(name, tuple(services), rng.choice([1, 2, 3, 3]))).error is None
+        reply = cluster.deploy(cluster.hosts[0], Spec(name, tuple(services), rng.choice([1, 2, 3, 3])))
+        assert reply.error is None, reply.error
     cluster.run(rng.uniform(4.0, 16.0))
     for _ in range(rng.choice([0, 1, 1, 2])):
         disturb(rng, cluster)
@@ -184,7 +185,7 @@ def trial(seed):
     return [("contested" if row["is_contested"] else row["outcome"], key in after) for key, row in rows.items()]
 
 
-IN_CI = (0, 1, 2, 3)
+IN_CI = (1, 4, 16, 60)
 
 
 @pytest.mark.parametrize("seed", [seed if seed in IN_CI else soak(seed) for seed in range(1000)])

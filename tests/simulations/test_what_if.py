@@ -180,6 +180,14 @@ def test_a_replicated_service_without_a_mount_is_not_said_to_keep_its_data():
     assert "it starts EMPTY" in host_loss_lines(with_present_outcomes(caller(it.cluster, home), answer))[1]
 
 
+def test_a_group_does_not_fit_on_a_holder_whose_host_port_is_taken():
+    it, ports = Replicated(2), (Port(80, host=80),)
+    home = it.deploy(database(Partition.HEAL, ports=ports))
+    settled(it.cluster, app(1, name="blog", ports=ports)).run(10.0)
+    (row,) = facts_of(it.cluster).loss({home.node})["replicas"]
+    assert row["outcome"] == "does_not_fit"
+
+
 def timeline(cluster):
     host = next(host for host in cluster.live() if host.agent.deployments)
     events = [each for each in asked(cluster, host, "events", {"app": "shop"}) if "at" in each]

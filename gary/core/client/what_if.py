@@ -163,7 +163,11 @@ class _Application:
         if any(prediction.slot in group["slots"] for group in self._facts["groups"]):
             # A full holder still takes over, but it cannot share a host port.
             ports = dict.fromkeys((str(tuple(port)) for port in self._services[name]["host_ports"]), 1)
-            is_sure = all(demand.leaves_room(ports, [free[node]]) for node in self._holders(prediction.slot))
+            holders = [free[node] for node in self._holders(prediction.slot)]
+            if holders and not any(ports.keys().isdisjoint(each) for each in holders):
+                reason = "its host port is in use on every host with a copy"
+                return Prediction(self._name, prediction.slot, Outcome.DOES_NOT_FIT, reason)
+            is_sure = all(demand.leaves_room(ports, [each]) for each in holders)
         else:
             slots = [s for s in self.needs if self._rows[s]["group"] == row["group"]] if row["group"] else [row["slot"]]
             unsuitable = {node for slot in slots for node in self._vacancy(self._rows[slot]).unconnected}
