@@ -12,6 +12,7 @@ from gary.spec import Constraint, Partition
 from gary.spec.replication import Replicate
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
 from tests.simulations.support import app, runs, soak
+from tests.simulations.test_notifications import Phone
 from tests.simulations.test_replication import group_on
 
 pytestmark = pytest.mark.long
@@ -146,13 +147,16 @@ def test_a_zone_that_keeps_failing_gets_no_copy_and_a_spread_group_stays_as_it_i
 def test_a_host_that_cannot_keep_the_copy_costs_no_other_copy_and_the_problem_stays():
     world = in_zones("aaab")
     world.cluster.hosts[3].lacks_btrfs = True
+    phone, title = Phone(world.cluster), "shop would not survive the loss of zone a"
     home = world.deploy(database(Partition.HOLD, SELDOM))
     world.cluster.run(30.0)
 
     assert not world.cluster.run_until(lambda: len(world.holders()) < 3, 200.0)
     assert warnings(world, home) == ["that zone has every copy of web/1"]
+    assert phone.during(400.0) == [title]
     world.cluster.hosts[3].lacks_btrfs = False
     assert world.cluster.run_until(lambda: world.cluster.hosts[3] in world.holders(), 300.0)
+    assert phone.during(90.0) == [f"Resolved: {title}"]
 
 
 @pytest.mark.soak
