@@ -130,6 +130,8 @@ class Agent:
         here.write_upgrade()
         if not self._full_disk.reason:
             self._gossip.take(here.swim.start(now, self._seeds))
+        if here.advertising.only_votes:  # On other nodes, the engine's first answer does this.
+            here.advertising.publish_soon()
         self._stored = Stored()
         here.observe()
         here.emit([SetAlarm(Alarm("observe", "", 0), OBSERVE_S)])
