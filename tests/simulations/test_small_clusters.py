@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from gary.cli.output.deploy_plan import host_loss_lines
+from gary.core.client.what_if import predict
 from gary.core.host.host_policy import VOTE_ONLY
 from gary.spec import Mode, Partition, Service
 from simulations.cluster import Cluster
@@ -13,6 +15,7 @@ from simulations.host import Host
 from tests.simulations.replicated import Replicated, database
 from tests.simulations.support import cluster_of, settled, soak
 from tests.simulations.test_content import ONE, built, holders, status
+from tests.simulations.test_deploying_replication import planned
 from tests.simulations.test_notifications import QUIET_S, Phone
 
 pytestmark = pytest.mark.long
@@ -48,6 +51,22 @@ def test_a_healthy_small_cluster_is_quiet(count: int, has_voter: bool, mode: Par
         assert (found["problems"], found.get("other_problems", []), group["problems"]) == ([], [], [])
         assert (len(group["copies"]), len(group["voters"])) == (count - 1, 3 if has_voter else 1)
         assert [each for each in cluster.answer(host, "doctor")["findings"] if each["verdict"] != "ok"] == []
+
+
+def test_the_advice_of_a_deploy_on_two_hosts_can_be_followed() -> None:
+    it = Replicated(2)
+    cluster, first = it.cluster, it.cluster.hosts[0]
+    unfenced = planned(cluster, database(Partition.HOLD, network_mode="host"))
+    assert "partition: failover" not in str(host_loss_lines(unfenced))
+    assert "gary setup --voter" in str(host_loss_lines(cluster.deploy(first, database(Partition.HOLD)).item))
+    voter = add_voter(cluster)
+    assert cluster.deploy(first, database()).item["host_loss"] == [{"service": "web", "outcome": "fails_over"}]
+    cluster.run(20.0)
+    home, nodes = it.until_served(), cluster.answer(first, "nodes")["nodes"]
+    assert [row["node"] for row in nodes if row["only_votes"]] == [voter.node]
+    facts = [cluster.answer(first, "placement", {"app": "shop"})]
+    assert predict(nodes, facts, {voter.node}) == []
+    assert [each.to for each in predict(nodes, facts, {home.node})] == [h.node for h in it.holders() if h is not home]
 
 
 def test_the_first_message_about_one_of_two_hosts_has_a_promote_command_that_works() -> None:

@@ -24,7 +24,7 @@ from gary.identity import Generation, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Partition, Service, Spec, has_home, sources
 from gary.spec.host_data import group_name, is_anonymous, is_within
-from gary.spec.replication_faults import replicated_groups
+from gary.spec.replication_faults import replicated_groups, unfenced
 
 
 class HostLoss(StrEnum):
@@ -55,6 +55,7 @@ def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[Availab
         )
         hint = (
             f"add nodes that are up, not drained, and run Gary {formats.INTRODUCED_IN[formats.REPLICATION]} or later; "
+            "a small machine is enough with 'gary setup --voter HOST'; "
             "or use partition: hold, and run 'gary promote' when a host is lost"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
@@ -109,6 +110,8 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collecti
         if obstacle is None:
             has_mount = sources(service) or sources(service, read_only=True) or any(map(is_anonymous, service.mounts))
             return {"outcome": HostLoss.FAILS_OVER.value} | ({} if has_mount else {"lacks": "data_mount"})
+        if unfenced(group):
+            return {"outcome": HostLoss.NEEDS_PROMOTE.value, "lacks": "private_network"}
         could_fail_over = planned_obstacle(Partition.FAILOVER, hosts, voting) is None
         return {"outcome": HostLoss.NEEDS_PROMOTE.value} | ({} if could_fail_over else {"lacks": "third_node"})
 
