@@ -12,8 +12,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from gary.core.deployments.scheduling.grades import Fitness, Grade
-from gary.core.failover.protocol import Record
-from gary.core.replication.home.choices import VOTERS_MAX, VOTERS_MIN
+from gary.core.failover.protocol import VOTERS_MAX, Record
+from gary.core.replication.home.choices import VOTERS_MIN
 from gary.identity import NodeId
 from gary.spec import Partition
 
