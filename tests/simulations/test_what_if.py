@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +12,7 @@ from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.output.deploy_plan import host_loss_lines, warning_lines
 from gary.cli.output.what_if import loss_page, losses_table
 from gary.cli.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
+from gary.cli.setup.uninstalling import protection_warnings
 from gary.cli.what_if import cluster_facts
 from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec, to_json
@@ -153,6 +155,9 @@ def test_all_commands_agree_when_three_hosts_become_two():
     for host in (home, leaver):
         (warning,) = removal_warnings(caller(cluster, host), None)
         assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: its host is its only")
+    facts = facts_of(cluster)
+    shell = SimpleNamespace(gary=lambda _, *ids: facts.protection_without(facts.lost_nodes(ids, ())) | {"left_out": []})
+    assert protection_warnings([SimpleNamespace(shell=shell, facts=SimpleNamespace(agent=leaver))]) == [warning]
 
     cluster.answer(leaver, "leave")
     cluster.run(5.0)

@@ -43,7 +43,7 @@ def uninstall_from(session: Session) -> None:
     )
     notes = [
         *([f"These applications stop: {', '.join(stopping)}."] if stopping else []),
-        *(f"Warning: {line}." for line in _protection_warnings([host for host in hosts if host.name in leaving])),
+        *(f"Warning: {line}." for line in protection_warnings([host for host in hosts if host.name in leaving])),
         "Docker, volumes, /etc/gary and /var/lib/gary stay.",
         *replicated_data_notes([host.facts for host in hosts], leaving),
     ]
@@ -77,7 +77,7 @@ def uninstall_from(session: Session) -> None:
             print_stdout(f"to export the replicated data later, first bring Gary back with: {setup}")
 
 
-def _protection_warnings(leaving: Sequence[Host]) -> list[str]:
+def protection_warnings(leaving: Sequence[Host]) -> list[str]:
     """Return which services have less protection once these hosts have left."""
     if not leaving:
         return []
