@@ -101,6 +101,9 @@ def test_a_voter_gets_no_data_and_lets_two_hosts_fail_over_in_both_directions(re
         it.cluster.kill(former := home)
         home = it.until_served(30.0, but=former)
         it.cluster.start(former)
+        it.cluster.run(10.0)
+        it.cluster.kill(voter)  # It has no engine whose first answer would resume its work.
+        it.cluster.start(voter)
     it.cluster.run(30.0)
     assert not voter.data.stores
     it.cluster.kill(voter)
