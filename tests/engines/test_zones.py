@@ -7,7 +7,7 @@ import pytest
 from tests.engines.bank import SQLITE, TIMEOUT_S, bank
 from tests.engines.hosts import Cluster
 
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+pytestmark = pytest.mark.engine
 
 
 def test_a_host_in_a_new_zone_replaces_the_holder_in_the_zone_of_the_home(hosts: Cluster) -> None:
