@@ -58,8 +58,13 @@ class UserSequence(Sequence):
         self._remedied: set[tuple[str, str]] = set()
         self._unmounted: set[str] = set()
         self._exported_to: list[str] = []
+        self._has_released = False
         self._left_by_rename: set[str] = set()
         """The volumes that still belong to the removed application, because the renamed one has not mounted them."""
+
+    def release(self, host: str, service: str) -> None:
+        self._has_released = True
+        super().release(host, service)
 
     def restart_agent(self, host: str) -> None:
         with self._step("restart_agent", host):
@@ -158,11 +163,11 @@ class UserSequence(Sequence):
             self.cluster.compose_down(host)
 
     def _deploy_as_advised(self, file: File) -> bool:
-        """Once the user has deleted the newest data, Gary may ask about older copies. Choose by the marks."""
+        """Once the user has deleted or released data, Gary may ask about older copies. Choose by the marks."""
         chosen: list[str] = []
         while not self._deploy(HOSTS[0], file, use_data=chosen):
             labels = set(re.findall(r"--use-data (h[\w:]+)", self._refusal)).difference(chosen)
-            if not labels or not self._oracle.replaced:
+            if not labels or not (self._oracle.replaced or self._has_released):
                 return False
             chosen.append(max(sorted(labels), key=self._newest_mark))
         return True

@@ -97,3 +97,24 @@ def test_the_survivor_of_two_works_on_when_a_reinstalled_host_rejects_it() -> No
     cluster.restart(survivor)
     cluster.run(10.0)
     assert (survivor.agent.here.trust.is_left_behind, survivor.agent.here.is_on_hold) == (True, False)
+
+
+def test_a_node_that_was_cut_off_during_a_rotation_is_held_and_still_restarts_its_own_containers() -> None:
+    site = site_of(3, "n2")
+    cluster, (first, _, host) = site.cluster, site.cluster.hosts
+    cluster.run(31.0)
+    cluster.cut(host)
+    cluster.run(10.0)
+    cluster.answer(first, "rotate", {"overlap_s": 60.0})
+    for _ in range(3):
+        for each in cluster.hosts:
+            cluster.driver.skip_time(each, 5400.0)
+        cluster.run(31.0)
+    cluster.heal()
+    assert cluster.run_until(lambda: host.agent.here.is_on_hold, 180.0, 1.0)
+    assert not first.agent.here.is_on_hold
+    site.starts.clear()
+    (database,) = (each for each in host.engine.present(cluster.clock.now) if each.labels.slot == "db/1")
+    host.engine.crash(database.id, cluster.clock.now)
+    cluster.run(70.0)
+    assert [slot for slot, _ in site.starts] == ["db/1"]

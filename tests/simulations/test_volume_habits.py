@@ -181,3 +181,23 @@ def test_the_oracle_finds_a_false_alarm_after_a_prune_that_removed_nothing(monke
     it.wait(65)
     with pytest.raises(AssertionError, match="nobody has touched"):
         it.finish()
+
+
+def test_the_oracle_finds_a_start_on_released_data_after_a_wrong_choice(monkeypatch):
+    it = UserSequence(Simulated())
+    home, other = deploy(it, PLAIN)
+    remove(it)
+    it.rename(other, replace(PLAIN, renamed="store"))
+    it.settle()
+    it.power_off(home)
+    it.wait(8)
+    it.release(other, "db")
+    it.wait(8)
+    assert it.deploy(other, replace(PLAIN, mode="hold", renamed="store"))
+    it.wait(8)
+    it.settle()
+    remove(it)
+    it.rename(other, PLAIN)
+    monkeypatch.setattr(it, "_newest_mark", lambda label: label == home)
+    with pytest.raises(AssertionError, match="has old data"):
+        it.finish()
