@@ -242,7 +242,10 @@ class Group:
         if local.saved.stage is Stage.STARTING or not local.store.has_live_data:
             stepped_down(None)  # The services have written nothing that a snapshot lacks.
         else:
-            local.take_snapshot(live, stepped_down, "the last writes before another node took over")
+            # The host may have been off for days. A later date would hide that the new home's writes are missing.
+            current_s = local.store.current_s(local.store.newest)
+            taken_s = current_s and math.nextafter(current_s, math.inf)
+            local.take_snapshot(live, stepped_down, "the last writes before another node took over", taken_s=taken_s)
 
     def _thin(self) -> None:
         local, store = self.local, self.local.store

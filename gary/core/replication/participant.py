@@ -508,13 +508,23 @@ class Participant:
         return Position(term, max((self.record.minimum if self.record.term == term else 0, *taken)))
 
     def take_snapshot(
-        self, term: Term, done: Callable[[Position], None], kept_for: str = "", *, is_routine: bool = False
+        self,
+        term: Term,
+        done: Callable[[Position], None],
+        kept_for: str = "",
+        *,
+        is_routine: bool = False,
+        taken_s: float = 0.0,
     ) -> None:
-        """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned."""
+        """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned.
+
+        ``taken_s``: its date, if the data is older than the present.
+        """
+        taken_s = taken_s or float(self.here.clock.wall_s())
         position = self.next_position(term)
         earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
         ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
-        snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
+        snapshot = Snapshot(position, ancestors, taken_s, kept_for and self.here.node, kept_for)
         versions = self.saved.versions if self.voter.live is not None else ()
         note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now), versions=versions))
         began_at = self.now

@@ -390,6 +390,10 @@ class Candidacy:
             base = group.store.find(group.store.newest)
             assert base is not None
             age_s = group.store.age_s(base.position)
+            entry = group.state.group_entries.get(group.id)
+            if entry and entry.takeover and base.position.term < entry.record.term:
+                # A former home may have served on during a partition, but has none of its successor's writes.
+                age_s = max(age_s, group.here.clock.wall_s() - entry.takeover.at_s)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
             sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
             saved = stages.start_from(saved, base.position, sources)
