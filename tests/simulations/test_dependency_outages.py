@@ -132,3 +132,15 @@ def test_the_end_of_an_outage_ends_a_long_backoff():
     it.behave("web")
     it.cluster.start(home)
     it.until_whole(40.0)
+
+
+def test_a_client_that_keeps_failing_without_its_database_is_not_barred_from_its_host():
+    it = Shop("restart: always", hosts=3)
+    host = it.host("web")
+    it.cluster.kill(it.host("db"))
+    it.cluster.run(10.0)
+    it.behave("web", ends_after_s=0.1, exit_code=1)
+    it.end_web()
+    it.cluster.run(60.0)
+    (deployment,) = host.agent.deployments.values()
+    assert (it.slot("web")["state"], deployment.state.failed_at("web/1")) == ("failing", set())

@@ -83,6 +83,10 @@ class DependencyOutages:
                 return waiting_reason(slot, dependency.condition)
         return ""
 
+    def has_outage(self, slot: Slot) -> bool:
+        """Whether a dependency of the slot is down, so that its failures say nothing about this host."""
+        return slot in self._clients and self._clients[slot].returned_at == math.inf
+
     def observe(self, state: State, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """End the waits that are over, and change the restart states of servers that an outage has made fail."""
         before, self._clients = self._clients, {}

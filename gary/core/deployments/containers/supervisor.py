@@ -584,6 +584,8 @@ class SlotSupervisor:
             stated = self._schedules.outcome(state, promise, container, now)
         else:
             stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
+        if stated.yielding and not promise.yielding and self._dependencies.has_outage(promise.slot):
+            stated = replace(stated, yielding=False)
         service = state.promised(promise)
         if stated.state is PromiseState.FAILING and self._may_begin_again(state, view, promise, container):
             stated = replace(stated, state=PromiseState.STARTING, yielding=False)

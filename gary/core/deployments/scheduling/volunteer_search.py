@@ -422,11 +422,12 @@ class Recruitment:
         service = state.service(slot)
         assert service is not None
         yielding = [p.node for p in live_promises(state, view, slot)]
-        barred = frozenset(yielding) | state.failed_at(slot)
+        is_last_resort = slot in self._last_resort
+        # A node on which the slot has once failed is better than none.
+        barred = frozenset() if is_last_resort and not yielding else state.failed_at(slot).union(yielding)
         where = places(state, view, slot)
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
         objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
-        is_last_resort = slot in self._last_resort
         for node in () if where else view.faults:
             if fault := fault_objection(view, node, service, assignment.holder, is_last_resort=is_last_resort):
                 objections[node] = fault
@@ -596,6 +597,7 @@ class Recruitment:
         is_due = False
         for vacancy in unplaced:
             has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
+            has_declined |= bool(vacancy.barred) and not live_promises(self._replication.state, view, vacancy.slot)
             if vacancy.slot in self._last_resort:
                 self._last_resort.remove(vacancy.slot)
             elif has_declined or not view.faults.keys().isdisjoint(vacancy.unconnected):
