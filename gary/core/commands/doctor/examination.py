@@ -63,7 +63,7 @@ from gary.spec import RuntimeName
 from gossip import Status
 
 CLOCKS_MAX = 5
-CLOCK_WAIT_S = 1.0
+CLOCK_WAIT_S = 3.0
 """The timeout for reading a peer's clock. Requests are retried after this time, so a later reply could belong to either
 attempt and its round-trip time would be unknown.
 """
