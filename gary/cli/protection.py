@@ -37,7 +37,9 @@ def loss_lines(call: Call, app: str) -> list[str]:
                 slots.setdefault((loss_name(loss), f"{HEADINGS[row['outcome']]}: {detail(row)}"), []).append(
                     row["slot"]
                 )
-    lines = [f"{lost}: {listed(names)} {effect}" for (lost, effect), names in slots.items()]
+    lines = [
+        f"{lost}: {'each of ' * (len(names) > 1)}{listed(names)} {effect}" for (lost, effect), names in slots.items()
+    ]
     return [*lines, CAPACITY_NOT_CHECKED] if any(row["to"] for loss in losses for row in loss["replicas"]) else lines
 
 

@@ -9,14 +9,16 @@ import pytest
 from gary.cli.output.deploy_plan import host_loss_lines
 from gary.core.client.what_if import predict
 from gary.core.host.host_policy import VOTE_ONLY
+from gary.runtime.memory import Behaviour
 from gary.spec import Mode, Partition, Service
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.replicated import Replicated, database
-from tests.simulations.support import cluster_of, settled, soak
+from tests.simulations.support import app, cluster_of, settled, soak
 from tests.simulations.test_content import ONE, built, holders, status
 from tests.simulations.test_deploying_replication import planned
 from tests.simulations.test_notifications import QUIET_S, Phone
+from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
 EVERYWHERE = Service("logs", image="img", mode=Mode.GLOBAL)
@@ -126,3 +128,43 @@ def test_a_voter_stores_no_images() -> None:
     add_voter(cluster)
     settled(cluster, built(cluster, ONE))
     assert (holders(cluster, ONE), status(cluster)["images"][0]["wanted"]) == (cluster.hosts[:2], 2)
+
+
+def test_a_former_home_dates_its_data_from_before_its_power_loss() -> None:
+    it = Replicated(2)
+    cluster, voter = it.cluster, add_voter(it.cluster)
+    first = it.deploy(database())
+    cluster.run(15.0)
+    cluster.kill(first)
+    lost_at, second = cluster.clock.now, it.until_served(but=first)
+    cluster.run(30.0)
+    cluster.kill(second)
+    cluster.run(15.0)
+    assert f"or {first.name} with a copy" in str(cluster.answer(voter, "status", {"app": "shop"}))
+    cluster.start(first)
+    cluster.run(10.0)
+    missing_s = cluster.clock.now - lost_at
+    (group,) = cluster.answer(first, "status", {"app": "shop"})["replication"]
+    assert missing_s - 1 <= group["copies"][0]["age_s"] < missing_s + 10
+
+
+def test_a_replica_returns_to_the_host_on_which_it_has_failed_if_no_other_is_left() -> None:
+    cluster = cluster_of(2, 1)
+    settled(cluster, spec := app(1))
+    first, second = sorted(cluster.hosts, key=lambda host: host.name not in cluster.running()["web/1"])
+    first.engine.behave(spec.services[0].image, Behaviour(ends_after_s=0.1, exit_code=1))
+    first.engine.crash(first.engine.present(cluster.clock.now)[0].id, cluster.clock.now)
+    cluster.run(40.0)
+    assert cluster.running() == {"web/1": [second.name]}
+    first.engine.behave(spec.services[0].image, Behaviour())
+    cluster.kill(second)
+    assert cluster.run_until(lambda: cluster.running() == {"web/1": [first.name]}, 150.0, 1.0)
+
+
+def test_the_prediction_includes_the_only_data_of_a_stopped_service() -> None:
+    it = Replicated(2)
+    home = it.deploy(database(Partition.HOLD, replicate=None))
+    it.cluster.answer(home, "stop", {"app": "shop"})
+    it.cluster.run(15.0)
+    (row,) = facts_of(it.cluster).loss({home.node})["replicas"]
+    assert (row["outcome"], "only copy" in row["reason"], it.serving()) == ("stays_down", True, [])

@@ -12,15 +12,15 @@ _HOST_LOSS: Final = {
     "fails_over": "restarts on another host, from a copy of what it has written to disk",
     "needs_promote": "waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
     "waits": "waits for that host; the warnings say why, and what to change",
-    "no_other_host": "the data is lost, because no other available host can keep a copy; add a node",
+    "no_other_host": "the data is lost, because no other available host can keep a copy; undrain or add a node",
     "not_replicated": "the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
 }
 _LACKS: Final = {
     "data_mount": "restarts on another host, EMPTY unless its image declares a volume; mount one for its data",
     "private_network": "waits for 'gary promote'; its network_mode rules out an automatic failover",
     "third_node": (
-        "waits for 'gary promote'; to automate that, add a third machine with 'gary setup --voter HOST', and use "
-        "'partition: failover'"
+        "waits for 'gary promote'; to automate that, add a third machine with 'gary setup --voter HOST', which "
+        "'partition: failover' needs"
     ),
 }
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from gary.core.client.what_if import Json, live_nodes, predict, zones
+from gary.core.client.what_if import Json, Outcome, live_nodes, predict, zones
 from gary.core.replication.prediction import planned_group
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Partition
@@ -43,7 +43,8 @@ def _risks(nodes: Sequence[Json], applications: Sequence[Json]) -> Iterator[tupl
         for each in (each for each in predict(nodes, applications, lost) if not each.to):
             down[service := (each.application, service_of(each.slot))] += 1
             if down[service] == replicas[service]:
-                yield Risk(*service, kind), each.reason if len(nodes) > 1 else "no other host is left"
+                subject = "no other node can take it: " if each.outcome is Outcome.DOES_NOT_FIT else ""
+                yield Risk(*service, kind), subject + each.reason if len(nodes) > 1 else "no other host is left"
 
 
 def _with_arrivals(

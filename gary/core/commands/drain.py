@@ -120,7 +120,10 @@ def _result(here: CommandedNode, node: NodeId, report: Json) -> Json:
 def _unfinished(name: str, report: Json) -> CommandError:
     remaining = f"{counted(report.get('moving', 0), 'replica')} not moved yet{report.get('detail', '')}"
     undo = shell_command("gary undrain {}", name)
-    hint = f"the node stays drained, and its replicas keep running until they can move; to undo that, run: {undo}"
+    hint = (
+        "the node stays drained, which delays alarms about it, and its replicas keep running until they can move; "
+        f"to undo that, run: {undo}"
+    )
     if report.get("is_stranded"):
         message = f"cannot finish draining {name}: no other node accepts replicas ({remaining})"
         return CommandError(ErrorCode.CONFLICT, message, hint)

@@ -17,6 +17,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.replies.address_json import could_use_address
 from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -30,6 +31,7 @@ from gary.core.failover.protocol import reaches_minimum
 from gary.identity import NodeId, service_of
 from gary.spec import Mode, Partition, Service, sources
 from gary.spec.floating_addresses import needs_local_replica
+from gary.spec.stops import is_stopped
 
 
 async def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
@@ -41,7 +43,7 @@ async def placement_facts(here: CommandedNode, command: Command, deployment: Dep
         "members": list(live_members(state, view)),
         "unwritable": sorted(view.unwritable),
         "services": [_service(here, state, view, service) for service in state.services.values()],
-        "slots": list(_slots(state, view)),
+        "slots": [*_slots(state, view), *_stopped_slots(state, view)],
         "addresses": [_address(state, view, address) for address in state.address_users],
         "host_addresses": {
             service.name: _publishing_nodes(state, view, service)
@@ -130,6 +132,14 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
             "has_data": holder.has_anonymous_data or bool(sources(service)) or slot in state.bound_by_adoption,
         }
+
+
+def _stopped_slots(state: State, view: ClusterView) -> Iterator[Json]:
+    """Describe the stopped slots whose only data is on a live node, without which they could not start again."""
+    for slot, data in stored_data(state).items():
+        service, node = state.services.get(service_of(slot)), data.node
+        if service and is_stopped(service) and service.replicate is None and node in view.alive:
+            yield {"slot": slot, "node": node, "group": "", "network_owner": "", "places": [node], "has_data": True}
 
 
 def _fitness(fitness: Fitness) -> Json:

@@ -16,6 +16,7 @@ from gary.core.deployments.data.data_mounts import data_without_writer
 from gary.core.deployments.data.data_places import data_names, stopped_slots, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.home_records import release, released_with
+from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
@@ -70,6 +71,8 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
         "left": _data_left_behind(here, state, (slot, *sharing)),
     }
     notes = [f"this also releases the data of {listed(sharing)}, which is shared with {slot}"] if sharing else []
+    if slot in replicated_slots(state):
+        notes.append(f"if a host with a copy returns and gets {slot}, it continues from that copy")
     if notes := notes + _initial_contents_notes(state, slot):
         answer["notes"] = notes
     draft = deployment.document.draft()
@@ -190,7 +193,7 @@ def check_no_data_left_behind(deployments: Collection[Deployment], node: NodeId)
     left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_with_data_on(deployment, node)]
     if left:
         message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
-        hint = "add --move-data to move it to other hosts, or --abandon-data to start the service EMPTY on another host"
+        hint = "add --move-data to move it to other hosts, or --abandon-data to start from a copy, or else EMPTY"
         if any(node in stopped_slots(deployment.state).values() for deployment in deployments):
             hint += "; anonymous volumes move only with a running replica, so use 'gary start' or 'gary scale' first"
         raise CommandError(ErrorCode.REFUSED, message, hint)

@@ -27,6 +27,10 @@ def uncovered_data_warnings(state: State, spec: Spec, declared: Mapping[str, Seq
             warnings.append(
                 f"{service.name} has replicate but no data mount, so a failover loses ALL that it writes{doubt}; {_FIX}"
             )
+    could_cover = [service for service in services if service.replicate or replicates_by_default(service)]
+    if could_cover and not any(service.replicate or has_more[service.name] for service in could_cover):
+        doubt = ", unless an image declares a volume" if None in has_more.values() else ""
+        warnings.append(f"replicate covers no data{doubt}; {_FIX}")
     if spec.backup is not None and not any(has_more[service.name] or service.backup.dump for service in services):
         coming = State(specs={Generation("", 0, "0"): spec})
         if not data_mounts(coming, (f"{service.name}/1" for service in services)):

@@ -268,6 +268,8 @@ class GroupJson:
             return "no_copy", f"{cause}, and no other reachable node has a copy"
         if holders and all(each.grade is Grade.UNABLE for each in holders.values()):
             obstacles = [f"{self.names(node)} cannot take over: {each.reason}" for node, each in holders.items()]
+        if spec.mode is Partition.HEAL and home is None:
+            obstacles.append(f"a holder will take over, but first waits for {name} if it has just booted or is alone")
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 
     def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:

@@ -349,8 +349,11 @@ def _of_held_replica(
     if any((group.has_copies or group.may_home_serve) and assignment.slot in group.slots for group in groups):
         return
     name, hosts = f"{state.name}/{assignment.slot}", ", ".join(map(names, sorted(assignment.places)))
+    entries = (state.group_entries.get(group.id) for group in groups if assignment.slot in group.slots)
+    holders = " or ".join(sorted(names(node) for entry in entries if entry for node in entry.record.holders))
+    first = f", or {holders} with a copy. Only if all are" if holders else ". Only if it is"
     fix = (
-        "bring that host back online. Only if it is permanently lost: restore a backup on another host and run "
+        f"bring that host back online{first} permanently lost: restore a backup on another host and run "
         f"'{shell_command('gary release {} --to HOST', name)}'; without --to the service starts EMPTY"
     )
     title = f"{name} is not running: its data is on {hosts}"
