@@ -86,7 +86,8 @@ def zones(nodes: Sequence[Json]) -> dict[str, list[NodeId]]:
 def predict(nodes: Sequence[Json], applications: Sequence[Json], lost: Collection[NodeId]) -> list[Prediction]:
     """Return a prediction for each replica that the simultaneous loss of the ``lost`` nodes affects, worst first."""
     survivors = [node for node in live_nodes(nodes) if node["node"] not in lost]
-    rooms = {node["node"]: _room(node) for node in survivors}
+    ports = _host_ports(applications)
+    rooms = {node["node"]: _room(node, ports.get(node["node"], ())) for node in survivors}
     sizes = {node["node"]: NodeSize(node["cpus"], node["containers_max"]) for node in survivors}
     free = {node: free_on(room) for node, room in rooms.items()}
     affected = [_Application(facts, lost, rooms, sizes) for facts in applications]
@@ -97,7 +98,17 @@ def predict(nodes: Sequence[Json], applications: Sequence[Json], lost: Collectio
     return sorted(found, key=lambda each: (worst_first(each.outcome), each.application, slot_order(each.slot)))
 
 
-def _room(node: Json) -> AvailableResources:
+def _host_ports(applications: Sequence[Json]) -> dict[NodeId, list[tuple[int, str]]]:
+    """Return the ports that the replicas on each node publish. A node does not tell its peers about them."""
+    found: dict[NodeId, list[tuple[int, str]]] = {}
+    for facts in applications:
+        ports = {service["name"]: service["host_ports"] for service in facts["services"]}
+        for row in facts["slots"]:
+            found.setdefault(row["node"], []).extend((number, kind) for number, kind in ports[service_of(row["slot"])])
+    return found
+
+
+def _room(node: Json, published: Collection[tuple[int, str]]) -> AvailableResources:
     ports = (port.partition("/") for port in node["host_ports"])
     return AvailableResources(
         node["node"],
@@ -107,7 +118,7 @@ def _room(node: Json) -> AvailableResources:
         node["cpus"] - node["cpus_reserved"],
         node["memory_bytes"] - node["memory_reserved_bytes"],
         node["containers_max"] - node["containers"],
-        frozenset((int(number), protocol) for number, _, protocol in ports),
+        frozenset((int(number), protocol) for number, _, protocol in ports).union(published),
         node["accepting"],
         Capabilities(node["platform"], labels=tuple(node["engine_labels"].items())),
     )

@@ -58,7 +58,6 @@ def _with_arrivals(
             row["containers"] += 1
             row["cpus_reserved"] += service["cpus"]
             row["memory_reserved_bytes"] += service["memory_bytes"]
-            row["host_ports"] = [*row["host_ports"], *(f"{port}/{kind}" for port, kind in service["host_ports"])]
     return [*rows.values()]
 
 

@@ -22,7 +22,7 @@ from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_holders import holder_of, host_fitness
-from gary.core.deployments.scheduling.assignment import assignment_of, current_assignments, live_members
+from gary.core.deployments.scheduling.assignment import assignment_of, current_assignments, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.placement import per_node_max, refusal, requirement
@@ -121,6 +121,8 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
         holder, service = assignment.holder, state.service(slot)
         if holder is None or service is None or (state.has_completed(slot, holder.node) and not state.has_data(slot)):
             continue
+        if holder.node in view.unwritable:  # It cannot announce that it has handed the slot over.
+            holder = next((p for p in live_promises(state, view, slot) if p.node not in view.unwritable), holder)
         if holder.node not in without:
             alive = {node: view.alive[node] for node in view.alive if node != holder.node}
             without[holder.node] = replace(view, alive=alive)
