@@ -176,8 +176,21 @@ def usual_host(choice: str) -> str:
     return name
 
 
-@pytest.mark.parametrize("fault", HostFault, ids=lambda fault: fault.name)
-@pytest.mark.parametrize("choice", CHOICES)
+def test_what_if_counts_no_vote_of_a_host_that_cannot_store_it() -> None:
+    cluster, home = running(REPLICATED, lambda cluster: None)
+    full = next(host for host in cluster.hosts if host is not home)
+    full.storage.failing = "no space left on the disk"
+    report(full.name, HostFault.STATE_UNWRITABLE, cluster)
+    assert loss_of(cluster, home, "replicas")["outcome"] == "stays_down"
+    cluster.kill(home)
+    assert not cluster.run_until(lambda: bool(cluster.running()), 60.0, 0.5)
+
+
+WITHOUT_MAJORITY = "what-if of a replicated service", HostFault.STATE_UNWRITABLE
+CASES = [(choice, fault) for choice in CHOICES for fault in HostFault if (choice, fault) != WITHOUT_MAJORITY]
+
+
+@pytest.mark.parametrize(("choice", "fault"), CASES)
 def test_a_sound_host_is_chosen_instead_of_a_faulty_one(choice: str, fault: HostFault) -> None:
     faulty = usual_host(choice)
     chosen = CHOICES[choice](partial(report, faulty, fault))
