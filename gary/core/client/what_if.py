@@ -104,7 +104,8 @@ def _host_ports(applications: Sequence[Json]) -> dict[NodeId, list[tuple[int, st
     for facts in applications:
         ports = {service["name"]: service["host_ports"] for service in facts["services"]}
         for row in facts["slots"]:
-            found.setdefault(row["node"], []).extend((number, kind) for number, kind in ports[service_of(row["slot"])])
+            published = ports.get(service_of(row["slot"]), ())
+            found.setdefault(row["node"], []).extend((number, kind) for number, kind in published)
     return found
 
 
