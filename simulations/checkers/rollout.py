@@ -26,7 +26,7 @@ class Rollout(Checker):
     """Counts the slots whose healthy container was stopped for a replacement that has not become healthy yet.
 
     A stop does not count if the container was unhealthy or had only just restarted, or if the host's disk has since
-    lost data, so that it may have forgotten its promise.
+    lost data, so that it may have forgotten its promise. Nor does it if the host had withdrawn that promise.
 
     A host decides to update when it moves its promise to the new generation, and stops the container after draining it.
     Updates of other slots that it learns of in between do not count against it, unless it had to wait for them: two
@@ -58,9 +58,10 @@ class Rollout(Checker):
             return
         for id in dict.fromkeys(write.deployment for write in writes if isinstance(write, AppendChanges | PutSnapshot)):
             state = self._disk_log.on_disk(host, id)
-            for promise in () if state is None else state.promises_of(host.node):
-                if state is not None:
-                    self._note_move(host, id, state, promise)
+            for promise in () if state is None else state.promises:
+                if state is not None and promise.node == host.node:
+                    if promise.state is not PromiseState.WITHDRAWN:
+                        self._note_move(host, id, state, promise)
                     what = state.fingerprints.get((promise.generation, service_of(promise.slot)), "")
                     place = (host.name, host.storage.losses_count(id), id, promise.slot, what)
                     self._healthy.pop(place, None)
