@@ -10,8 +10,9 @@ import pytest
 from gary.core.replication.home.recruiting import ZONE_COPIES_MAX
 from gary.spec import Constraint, Partition
 from gary.spec.replication import Replicate
+from simulations.checkers.convergence import Members
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
-from tests.simulations.support import app, runs, soak
+from tests.simulations.support import app, cluster_of, runs, settled, soak
 from tests.simulations.test_notifications import Phone
 from tests.simulations.test_replication import group_on
 
@@ -198,3 +199,17 @@ def test_a_home_that_is_cut_off_while_it_swaps_voters_of_the_last_release_is_nev
     cluster.heal()
     assert not cluster.run_until(lambda: len(world.serving()) > 1, 30.0)
     world.until_served()
+
+
+def test_the_checker_allows_a_surplus_member_only_as_the_one_outside_a_zone_among_older_agents():
+    cluster = settled(cluster_of(4, 1), replace(app(1), resilience=4))
+    for host in cluster.hosts[1:]:
+        cluster.pause(host)
+    assert cluster.deploy(cluster.hosts[0], replace(app(1), resilience=3)).error is None
+
+    def findings(zones, release):
+        for host, zone in zip(cluster.hosts, zones, strict=True):
+            host.labels, host.release = {"zone": zone}, release
+        return set(Members().judge(cluster))
+
+    assert findings("aaab", "0.16.0") < findings("aabb", "0.16.0") == findings("aaab", "")
