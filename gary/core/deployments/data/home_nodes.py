@@ -82,7 +82,7 @@ def _has_written(state: State, promise: Promise) -> bool:
 
 
 def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
-    """Return the nodes for which a slot without a home node is reserved under ``partition: hold``.
+    """Return the nodes for which a slot without a home node is reserved under ``hold`` or ``failover``.
 
     A node that promised the slot and is cut off may start it and write data. If another node started it too, there
     would be two copies of the data, and only one could be kept. Once an operator releases the slot, it may start
@@ -96,7 +96,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     return frozenset(
         promise.node
         for promise in state.active_promises.get(slot, ())
-        if (service.partition is Partition.HOLD or promise.is_reserved)
+        if (service.partition is not Partition.HEAL or promise.is_reserved)
         and promise.node not in view.left
         and promise.node in state.holders
         and (promise.node, slot) not in state.releases

@@ -82,8 +82,9 @@ def test_promises_of_a_live_but_forgotten_node_are_ignored() -> None:
     assert assignments(again, view(alive=(A, B, C)))["web/1"].holder == promise(B)
 
 
-def test_a_reserved_slot_is_not_replaced_until_it_is_released_or_its_node_has_left() -> None:
-    hold = {G1: spec(service(partition=Partition.HOLD))}
+@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+def test_a_reserved_slot_is_not_replaced_until_it_is_released_or_its_node_has_left(partition: Partition) -> None:
+    hold = {G1: spec(service(partition=partition))}
     holders = members(A, B, C, D)
     kept = state(promise(D), specs=hold, members=holders)
     assert assignment_of(kept, view(), "web/1").held
