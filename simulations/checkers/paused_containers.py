@@ -14,6 +14,7 @@ from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 from simulations.checkers.base import Checker
 from simulations.checkers.expected import is_expected
+from simulations.checkers.failover import LEASE_S
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -25,7 +26,8 @@ class PausedContainers(Checker):
     """Checks how agents of the current version react to ``docker pause`` and ``docker unpause``.
 
     - The slot of a paused container is not healthy. ``Problems`` and ``Requests`` check what follows from that.
-    - A container behind a closed fence is frozen or stopped, also after an operator has unpaused it.
+    - A container behind a closed fence is frozen or stopped, also after an operator has unpaused it. A restarted agent
+      does not know when its predecessor's lease ends, and may wait for the length of one.
     - An agent that reports an operator's pause does not thaw that container. Before that, it may take the pause for its
       own. It does not stop the container either, unless the service or its networks have changed.
     """
@@ -37,6 +39,7 @@ class PausedContainers(Checker):
     def __init__(self) -> None:
         super().__init__()
         self._wrong_since_s: dict[tuple[int, str, str], float] = {}
+        self._started_s: dict[tuple[Host, int], float] = {}
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         request = effect.question if isinstance(effect, RequestIo) else effect
@@ -56,10 +59,11 @@ class PausedContainers(Checker):
     def look(self, cluster: Cluster) -> None:
         now, before, self._wrong_since_s = cluster.clock.now, self._wrong_since_s, {}
         for host in cluster.live():
+            started_s = self._started_s.setdefault((host, host.life), now)
             if not (host.fences or host.operator_pauses) or host.has_fault or host.engine_error_chance:
                 continue
             for container in host.engine.present(now):
-                if problem := _problem(host, container, now):
+                if problem := _problem(host, container, now, started_s):
                     key = host.life, container.id, problem
                     if now <= (since_s := before.get(key, now)) + REACTION_S:
                         self._wrong_since_s[key] = since_s
@@ -74,12 +78,13 @@ def _is_wanted(host: Host, container: Container, promise: Promise) -> bool:
     return state.is_current(promise) and is_expected(state.spec, promise.slot)
 
 
-def _problem(host: Host, container: Container, now: float) -> str:
+def _problem(host: Host, container: Container, now: float, agent_started_s: float) -> str:
     if container.state is not ContainerState.RUNNING or (promise := _promise_for(host, container)) is None:
         return ""
     if container.is_paused and promise.state is PromiseState.HEALTHY:
         return f"{host.name} has called the paused {promise.slot} healthy"
-    if not container.is_paused and host.fenced_from_s(container.id) <= now:
+    due_s = max(host.fenced_from_s(container.id), agent_started_s + LEASE_S)
+    if not container.is_paused and due_s <= now:
         return f"{host.name} has let {promise.slot} run behind its closed fence"
     return ""
 

@@ -12,6 +12,7 @@ from gary.core.io.effects import StopContainer
 from gary.runtime.base import Container, Health
 from gary.spec import Healthcheck, Mount, MountType
 from gary.spec.replication import Replicate
+from simulations.checkers.paused_containers import PausedContainers
 from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.support import is_whole, soak
 from tests.simulations.test_broken_homes import group
@@ -97,6 +98,16 @@ def test_an_agent_that_was_killed_thaws_what_it_had_frozen(down_s: float) -> Non
     world.cluster.start(world.home)
     assert not world.cluster.run_until(lambda: not world.container.is_paused, down_s)
     world.assert_resumes(3.0)
+
+
+def test_an_agent_that_starts_behind_a_closed_fence_freezes_within_one_lease() -> None:
+    world, checker = World(), PausedContainers()
+    world.cluster.watch(checker)
+    world.cluster.kill(world.home, with_host=False)
+    world.black_out()
+    world.cluster.start(world.home)
+    world.cluster.run(16.0)
+    assert (world.container.is_paused, checker.findings) == (True, [])
 
 
 def test_a_container_that_an_operator_has_paused_stays_paused() -> None:
