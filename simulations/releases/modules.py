@@ -6,15 +6,19 @@ those inside functions, also resolve to 0.1.0. Third-party packages are shared.
 
 from __future__ import annotations
 
-import ast
+import re
 import sys
 from collections.abc import Sequence
 from functools import cache
 from importlib.abc import InspectLoader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
+from typing import Final
 
 from simulations.releases import archive
+
+_OWN_IMPORT: Final = re.compile(rf"^( *)(from|import) ((?:{'|'.join(archive.PACKAGES)})\b[\w.]*)", re.MULTILINE)
+"""Matches the import of a release's own module. Rewriting the syntax tree instead is three times as slow."""
 
 
 @cache
@@ -46,34 +50,15 @@ class _Modules(MetaPathFinder, InspectLoader):
         return "" if path is None else self._sources[path]
 
     def get_code(self, fullname: str) -> CodeType:
-        tree = _Renaming(self.package).visit(ast.parse(self.get_source(fullname)))
-        return compile(tree, f"{self.package}/{self._path(fullname)}", "exec", dont_inherit=True)
+        source = _OWN_IMPORT.sub(self._redirect, self.get_source(fullname))
+        return compile(source, f"{self.package}/{self._path(fullname)}", "exec", dont_inherit=True)
 
     def _path(self, fullname: str) -> str | None:
         package, _, name = fullname.partition(".")
         return archive.path_of(name, self._sources) if package == self.package else None
 
-
-class _Renaming(ast.NodeTransformer):
-    """Rewrites a release's import statements to refer to its own namespace instead of the current packages."""
-
-    def __init__(self, package: str) -> None:
-        self._package = package
-
-    def visit_ImportFrom(self, node: ast.ImportFrom) -> ast.ImportFrom:
-        if node.module is not None and _is_own(node.module):
-            node.module = f"{self._package}.{node.module}"
-        return node
-
-    def visit_Import(self, node: ast.Import) -> ast.Import:
-        own = [name.name for name in node.names if _is_own(name.name)]
-        if own:
-            raise ImportError(
-                f"cannot redirect 'import {own[0]}' on line {node.lineno} to the release: only 'from' imports are "
-                "supported"
-            )
-        return node
-
-
-def _is_own(module: str) -> bool:
-    return module.partition(".")[0] in archive.PACKAGES
+    def _redirect(self, statement: re.Match[str]) -> str:
+        indent, keyword, module = statement.groups()
+        if keyword == "import":
+            raise ImportError(f"cannot redirect 'import {module}' to the release: only 'from' imports are supported")
+        return f"{indent}from {self.package}.{module}"
