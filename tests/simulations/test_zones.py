@@ -213,3 +213,23 @@ def test_the_checker_allows_a_surplus_member_only_as_the_one_outside_a_zone_amon
         return set(Members().judge(cluster))
 
     assert findings("aaab", "0.16.0") < findings("aabb", "0.16.0") == findings("aaab", "")
+
+
+@pytest.mark.parametrize("zones", ["aaabcb", soak("aabcb")])
+def test_too_few_hosts_outside_one_of_three_zones_are_a_problem_until_one_is_added(zones):
+    world = in_zones(zones)
+    cluster, added = world.cluster, world.cluster.hosts[-1]
+    cluster.kill(added)
+    cluster.run(15.0)
+    world.deploy(database(replicate=SELDOM, constraints=IN_A))
+    home = world.deploy(database(replicate=SELDOM))
+    cluster.run(30.0)
+
+    (problem,) = cluster.answer(home, "status", {"app": "shop"})["other_problems"]
+    assert problem["cause"] == f"that zone has {zones.count('a')} of the {len(zones) - 1} voters of web/1"
+    assert "gary setup --voter" in problem["fix"]
+    cluster.start(added)
+    cluster.run(60.0)
+    assert warnings(world, home) == []
+    switch_off(world, "a")
+    world.until_served(but=home)

@@ -327,10 +327,9 @@ def _of_spread(
 
 
 def _of_zones(state: State, view: ClusterView) -> Iterator[Problem]:
-    for zone, excess in zone_risks(state, view):
+    for zone, excess, fix in zone_risks(state, view):
         name = f"zone {zone}" if zone else "the zone of the nodes without a zone label"
         title = f"{state.name} would not survive the loss of {name}"
-        fix = "Gary adds a node in another zone; if this lasts, run 'gary doctor' on the hosts there"
         yield Problem("", ProblemCode.DEPENDS_ON_ZONE, f"that zone has {excess}", fix, title)
 
 
