@@ -43,6 +43,7 @@ from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.holder.holder import Holder
 from gary.core.replication.home.home import Home
 from gary.core.replication.home.job_results import JobResults
+from gary.core.replication.home.last_writes import LastWrites
 from gary.core.replication.home.late_copies import LateCopies
 from gary.core.replication.home.versions import needed_for_rollbacks
 from gary.core.replication.lease import Lease
@@ -75,6 +76,7 @@ class Group:
         self.late_copies = LateCopies(self.local)
         self._holder = Holder(self.local, self.lease, self.transfers, self.candidacy)
         self._all_groups = all_groups
+        self._last_writes = LastWrites(self.local)
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
         self._checked_at = self._advanced_at = -math.inf
@@ -226,7 +228,7 @@ class Group:
         return is_replaced or (spec is not None and belongs_elsewhere(local.state, spec, local.here.node))
 
     def _step_down(self) -> None:
-        """Stop using the live data, and keep it as a snapshot."""
+        """Stop using the live data, and keep it as a snapshot unless the successor has all of it."""
         local, live = self.local, self.local.voter.live
         assert live is not None
 
@@ -241,7 +243,9 @@ class Group:
             return
         if local.saved.stage is Stage.STARTING or not local.store.has_live_data:
             stepped_down(None)  # The services have written nothing that a snapshot lacks.
-        else:
+        elif (may_have_written := self._last_writes.may_exist()) is False:
+            stepped_down(None)
+        elif may_have_written:
             # The host may have been off for days. A later date would hide that the new home's writes are missing.
             current_s = local.store.current_s(local.store.newest)
             taken_s = current_s and math.nextafter(current_s, math.inf)
