@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
 
 from gary.errors import error_in
-from gary.spec import RestartCondition, RestartPolicy, Service
+from gary.spec import Partition, RestartCondition, RestartPolicy, Service
 from gary.storage.memory import MemoryStorage
+from simulations.cluster import Cluster
 from simulations.host import Host
+from tests.simulations import floating
+from tests.simulations.replicated import OFTEN
 from tests.simulations.support import first_of
+from tests.simulations.test_address_claims import claimed, cloud
 from tests.simulations.test_backups import DB, Site, on, shop
 from tests.simulations.test_notifications import Phone
+from tests.simulations.test_replication import group_on, with_copies
 
 pytestmark = pytest.mark.long
 
@@ -27,8 +33,12 @@ def site_of(hosts: int, home: str) -> Site:
 
 
 def after_months(site: Site, *absent: Host, with_host: bool = True) -> None:
+    return_after_months(site.cluster, site.cluster.hosts[0], absent, with_host=with_host)
+    site.starts.clear()
+
+
+def return_after_months(cluster: Cluster, first: Host, absent: Sequence[Host], *, with_host: bool = True) -> None:
     """The application is removed and the CA is rotated while ``absent`` are down."""
-    cluster, first = site.cluster, site.cluster.hosts[0]
     cluster.run(5.0)
     for host in absent:
         cluster.kill(host, with_host)
@@ -36,7 +46,6 @@ def after_months(site: Site, *absent: Host, with_host: bool = True) -> None:
     cluster.answer(first, "remove", {"app": "shop"})
     cluster.answer(first, "rotate", {"overlap_s": 60.0})
     cluster.run(70.0)
-    site.starts.clear()
     for host in cluster.hosts:
         host.wall_skew_s += MONTHS_S
     for host in absent:
@@ -118,3 +127,53 @@ def test_a_node_that_was_cut_off_during_a_rotation_is_held_and_still_restarts_it
     host.engine.crash(database.id, cluster.clock.now)
     cluster.run(70.0)
     assert [slot for slot, _ in site.starts] == ["db/1"]
+
+
+@pytest.mark.parametrize(
+    ("partition", "hosts"), [(Partition.HEAL, 3), pytest.param(Partition.FAILOVER, 6, marks=pytest.mark.soak)]
+)
+def test_rejected_holders_do_not_try_to_take_over_until_they_may_work_alone(partition: Partition, hosts: int) -> None:
+    world, home = with_copies(hosts, partition, replace(OFTEN, copies=hosts // 2))
+    cluster, absent = world.cluster, [each for each in world.holders() if each is not home]
+    return_after_months(cluster, home, absent, with_host=False)
+    cluster.run(1.0)
+
+    def has_tried() -> bool:
+        return any(group.candidacy.election or group.local.voter.is_home for group in map(group_on, absent))
+
+    assert not cluster.run_until(has_tried, 100.0)
+    for host in absent:
+        cluster.answer(host, "join", {"work_alone": True})
+    assert cluster.run_until(has_tried, 10.0)
+
+
+def test_a_rejected_node_takes_no_floating_address_until_it_may_work_alone() -> None:
+    site = floating.Site()
+    cluster, holder = site.cluster, site.deploy(floating.service(replicas=3))
+    host = site.others(holder)[0]
+    return_after_months(cluster, holder, [host], with_host=False)
+
+    assert not cluster.run_until(lambda: bool(site.holders()), 90.0)
+    cluster.answer(host, "join", {"work_alone": True})
+    site.wait(lambda: site.holders() == [host], 60.0)
+
+
+@pytest.mark.parametrize("with_host", first_of(False, True))
+def test_a_rejected_node_does_not_take_its_former_floating_address_again(with_host: bool) -> None:
+    site = floating.Site()
+    cluster, holder = site.cluster, site.deploy(floating.service(replicas=3))
+    return_after_months(cluster, site.others(holder)[0], [holder], with_host=with_host)
+
+    cluster.run(5.0)
+    assert not cluster.run_until(lambda: bool(site.holders()), 60.0)
+    assert holder.agent.here.is_on_hold
+
+
+def test_a_rejected_node_does_not_claim_its_former_address_at_the_provider() -> None:
+    site = cloud()
+    cluster, holder = site.cluster, site.deploy(*claimed())
+    return_after_months(cluster, site.others(holder)[0], [holder], with_host=False)
+    claims = len(cluster.provider.claims)
+
+    cluster.run(60.0)
+    assert len(cluster.provider.claims) == claims

@@ -29,6 +29,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.floating.claim_command import ClaimCommand
 from gary.core.io.address_requests import HoldAddress, HoldResult, ReleaseAddress
 from gary.core.moves.node_interface import MovingNode
+from gary.core.trust.hold import REJECTION_S
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec.floating_addresses import ip_of, needs_local_replica
 
@@ -76,6 +77,8 @@ class Holder:
         self._is_on_host = False
         """Whether the host may have the address."""
         self._read_entry(here.deployments[id].state)
+        self._resumed_at = here.clock.now if self._hold.state is HoldState.HELD else -math.inf
+        """When this agent found that it had held the address before its start. That may have been months ago."""
         self._command = ClaimCommand(here, address, self._claim_ended, wake)
         self._is_busy = False
         self._request_at = -math.inf
@@ -231,7 +234,8 @@ class Holder:
         here, now = self._node, self._node.clock.now
         is_contested = self._rival_since is not None and now >= self._rival_since + RENEW_S
         may_be_replaced = majority_margin(state, view) < 0 or here.node in view.unwritable
-        if self._is_replaced(state, view) or (is_contested and may_be_replaced):
+        is_outdated = here.is_on_hold and now < self._resumed_at + REJECTION_S
+        if is_outdated or self._is_replaced(state, view) or (is_contested and may_be_replaced):
             self._release()
             return
         self._correct_turn(state, view)
@@ -269,7 +273,7 @@ class Holder:
         self._command.repeat()
 
     def _run_claim(self, deployment: Deployment, claim: str) -> None:
-        if self._keep_on_loopback() and deployment.replication.is_synced_with_all:
+        if self._keep_on_loopback() and deployment.replication.is_synced_with_all and not self._node.is_on_hold:
             self._is_due(self._command.advance(deployment, claim))
 
     def _keep_on_loopback(self) -> bool:
