@@ -77,7 +77,7 @@ def test_a_replaced_home_does_not_adopt_its_container_while_the_new_home_seems_d
     (new,) = (host for host in world.serving() if host is not old)
     (stale,), (current,) = (host.agent.deployments.values() for host in (old, new))
     supervisor = stale.slot_supervisor
-    assert supervisor.adoptable(current.state, stale.view(), supervisor.containers()) == []
+    assert supervisor.admission.adoptable(current.state, stale.view(), supervisor.containers()) == []
 
 
 def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_was_lost() -> None:

@@ -38,7 +38,7 @@ def claim(world: Replicated, host: Host) -> list[str]:
     def write(agent: Agent, now: float) -> list[Effect]:
         (deployment,) = agent.deployments.values()
         draft = deployment.document.draft()
-        deployment.slot_supervisor.claim(draft, deployment.state, deployment.view(), "web/1")
+        deployment.slot_supervisor.admission.claim(draft, deployment.state, deployment.view(), "web/1")
         deployment.write(draft, now)
         return agent.here.take_effects()
 

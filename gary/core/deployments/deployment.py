@@ -233,10 +233,10 @@ class Deployment:
             draft.stay(sender)
         self._retained_data.record(draft)
         for slot in invitation.slots:
-            reason, room = self.slot_supervisor.consider(sender, state, view, slot, room, len(accepted), now)
+            reason, room = self.slot_supervisor.admission.consider(sender, state, view, slot, room, len(accepted), now)
             if reason is None:
                 accepted.append(slot)
-                self.slot_supervisor.claim(draft, state, view, slot)
+                self.slot_supervisor.admission.claim(draft, state, view, slot)
             else:
                 declined.append((slot, reason))
         self._claim_addresses(state, view, accepted, draft, now)
@@ -394,7 +394,7 @@ class Deployment:
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
         for slot in own:
-            self.slot_supervisor.claim(draft, state, view, slot)
+            self.slot_supervisor.admission.claim(draft, state, view, slot)
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
         self.slot_supervisor.operate(self.view(), containers, now, wake_up)
@@ -432,8 +432,8 @@ class Deployment:
             waiting = self._stop_order.waiting(now, wake_up)
             self.slot_supervisor.update_promises(state, view, containers, waiting, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
-            for slot in self.slot_supervisor.adoptable(state, view, containers):
-                self.slot_supervisor.claim(draft, state, view, slot)
+            for slot in self.slot_supervisor.admission.adoptable(state, view, containers):
+                self.slot_supervisor.admission.claim(draft, state, view, slot)
 
     def _claim_addresses(
         self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float

@@ -79,7 +79,7 @@ def _claim_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None,
     for slot in filter(state.wants, spec.slots):
         old = next((p for p in state.by_slot.get(slot, ()) if before and p.node == before.record.home), None)
         once_healthy = old is not None and old.once_healthy
-        deployment.slot_supervisor.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
+        deployment.slot_supervisor.admission.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
         if old is not None and old.node != here.node:
             inherit_completion(state, old.node, here.node, slot, draft)
 

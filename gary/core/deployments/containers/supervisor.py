@@ -4,6 +4,7 @@
 their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
 ``outages`` handles agent restarts and engine downtime, and ``freezing`` the times without a lease.
 ``scheduled_slots`` runs the jobs that have a schedule, and ``manual_stops`` respects ``docker stop``.
+``admission`` accepts new slots.
 """
 
 from __future__ import annotations
@@ -15,13 +16,14 @@ from typing import TYPE_CHECKING
 
 from gary import formats, frozen_text
 from gary import spec as specs
-from gary.core.deployments.containers.connection_draining import Drains, may_have_traffic
+from gary.core.deployments.containers.admission import SlotAdmission
+from gary.core.deployments.containers.connection_draining import Drains
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
-from gary.core.deployments.containers.final_exits import record_terminal_status, reset_terminal_status
+from gary.core.deployments.containers.final_exits import record_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
-from gary.core.deployments.containers.hostnames import assume_hostname, follow_hostname
+from gary.core.deployments.containers.hostnames import follow_hostname
 from gary.core.deployments.containers.manual_stops import ManualStops, without_false_success
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
@@ -72,7 +74,6 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
-    assignment_of,
     is_apart_from_its_address,
     is_believed_healthy,
     is_separated_from_its_data,
@@ -86,14 +87,13 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import Handover
-from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.core.host.resources import AvailableResources
 from gary.host_faults import HostFault
-from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
+from gary.identity import DeploymentId, Slot, is_one_off, service_of
 from gary.reasons import waiting_for
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, Service
@@ -131,6 +131,7 @@ class SlotSupervisor:
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
         """The jobs that have succeeded and do not count as completed yet, with the reasons."""
+        self.admission = SlotAdmission(id, here, renumbering, self._operations, self.containers, self.restart_states)
         self.freezer = Freezer(id, here)
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)
@@ -195,117 +196,6 @@ class SlotSupervisor:
             return False
         others = self.stopped_for_now, waiting_slots(state, self._node.node), paused_slots(state, self._node.node)
         return not any(container.labels.slot in slots for slots in others)
-
-    # Accepting slots
-
-    def consider(
-        self,
-        sender: NodeId,
-        state: State,
-        view: ClusterView,
-        slot: Slot,
-        room: AvailableResources,
-        taken: int,
-        now: float,
-    ) -> tuple[str | None, AvailableResources]:
-        """Decide whether this node accepts the invitation of ``sender`` to run ``slot``.
-
-        Return the reason to decline (None to accept) and the remaining free capacity. ``taken``: how many slots of the
-        same invitation were already accepted.
-        """
-        service = state.service(slot)
-        if service is None or not state.wants(slot):
-            return "the slot is no longer part of the deployment", room
-        if not state.is_understood(slot):
-            return "the node's Gary version does not support this service", room
-        own = state.promise(self._node.node, slot)
-        if own is not None and own.state is not PromiseState.WITHDRAWN:
-            return None, room
-        assignment = assignment_of(state, view, slot)
-        if assignment.holder is not None and not assignment.replaceable:
-            return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
-        if assignment.places and self._node.node not in assignment.places:
-            return DATA_ELSEWHERE, room
-        if objection := self._renumbering.answer(sender, state, view, assignment, service, now):
-            return objection, room
-        limit = per_node_max(service)
-        local_replicas = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
-        if limit and len(local_replicas) + taken >= limit:
-            return f"the limit of replicas per node ({limit}) is reached", room
-        needed = requirement(service)
-        reason = refusal(needed, room)
-        return (reason, room) if reason else (None, after(room, needed))
-
-    def claim(self, draft: Draft, state: State, view: ClusterView, slot: Slot, *, once_healthy: bool = False) -> None:
-        """Add this node's promise to run ``slot`` to ``draft``, unless the node already runs the slot.
-
-        ``once_healthy``: the slot has been healthy with the data that it finds here.
-        """
-        assert state.effective is not None
-        own = state.promise(self._node.node, slot)
-        if own is not None and own.state is not PromiseState.WITHDRAWN:
-            return
-        promise = Promise(
-            node=self._node.node,
-            slot=slot,
-            claim=Claim(state.lamport + 1, self._node.node),
-            generation=state.effective,
-            boot_epoch=self._node.boot_epoch,
-            state=PromiseState.STARTING,
-            once_healthy=once_healthy,
-            has_anonymous_data=own is not None and own.is_stopped and own.has_anonymous_data,
-            instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
-        )
-        if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
-            promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
-        draft.promise(promise)
-        if not view.owners and not self._node.retained_data.of(self._id):  # Leftover data has its own hostnames.
-            assume_hostname(state, self._node.node, slot, draft)
-        self.restart_states.pop(slot, None)
-        reset_terminal_status(state, self._node.node, slot, draft)
-
-    def _healthy_old_generation(self, state: State, slot: Slot) -> Generation | None:
-        """Return the generation of a healthy container of an earlier version that still runs on ``slot``, if any.
-
-        A node loses its promises when it leaves the deployment after a long outage. If it promised the latest
-        generation on its return, it would replace that container out of turn, even while the update fails elsewhere.
-        """
-        if slot in self._operations.busy or state.effective is None:
-            return None
-        serving = filter(may_have_traffic, self.containers().get(slot, ()))
-        fingerprints = {container.labels.fingerprint for container in serving}
-        generation = state.generation_of(slot, fingerprints)
-        if generation is None or generation.instance != state.effective.instance:
-            return None
-        return None if generation == state.effective else generation
-
-    def adoptable(self, state: State, view: ClusterView, containers: Containers) -> list[Slot]:
-        """Return the unassigned slots whose container already runs on this node, so the node can claim them at once.
-
-        This happens when the node has withdrawn its promise and the slot becomes unassigned again before the container
-        is stopped. A drained node claims such a slot too, and then hands it over without downtime.
-        """
-        found: list[Slot] = []
-        for slot, present in containers.items():
-            service = state.service(slot)
-            own = state.promise(self._node.node, slot)
-            is_barred = own is not None and (
-                self._node.advertising.is_leaving or self._node.node in state.failed_at(slot)
-            )
-            is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
-            if service is None or not is_open or not state.is_understood(slot):
-                continue
-            if state.is_replicated_from_elsewhere(self._node.node, slot):
-                continue
-            fits = any(
-                c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)
-                for c in present
-            )
-            if fits and assignment_of(state, view, slot).holder is None:
-                again = own and replace(own, state=PromiseState.STARTING, once_healthy=False, yielding=False)
-                if not (again and reason_to_withdraw(state, view, again)):  # It would claim and withdraw without end.
-                    found.append(slot)
-        return found
 
     # Promises
 
