@@ -20,7 +20,6 @@ from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover import stages
 from gary.core.failover.protocol import (
-    LEASE_S,
     RENEW_S,
     WAIT_S,
     Election,
@@ -35,10 +34,11 @@ from gary.core.failover.protocol import (
     stand,
     win,
 )
-from gary.core.failover.records import Intent, Kind, Report, Stage, Takeover, name_of
+from gary.core.failover.records import Intent, Kind, Report, Stage, name_of
 from gary.core.failover.vote_wait import LISTEN_S
 from gary.core.io.snapshot_requests import OpenStore, PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.core.replication.document_entry import publish
+from gary.core.replication.holder.lost_writes import missed_s, takeover_from
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
@@ -389,18 +389,13 @@ class Candidacy:
         if saved.voter.live is None:
             base = group.store.find(group.store.newest)
             assert base is not None
-            age_s = group.store.age_s(base.position)
-            entry = group.state.group_entries.get(group.id)
-            if entry and entry.takeover and base.position.term < entry.record.term:
-                # A former home may have served on during a partition, but has none of its successor's writes.
-                age_s = max(age_s, group.here.clock.wall_s() - entry.takeover.at_s)
-            group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
+            group.tell(f"{how}; starting from a snapshot that is {missed_s(group, base.position):.0f} s old")
             sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
             saved = stages.start_from(saved, base.position, sources)
             is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
             self._continued_terms = {group.record.term} if is_handed_over else set()
             if not (is_handed_over or self.is_promoting):
-                takeover = self._takeover(age_s, has_waited=has_waited)
+                takeover = takeover_from(group, base.position, has_waited=has_waited)
         else:
             self._continued_terms.add(saved.voter.live)
         if saved.voter.live is None or self._lease.has_expired:
@@ -411,20 +406,6 @@ class Candidacy:
         self.election, self._due_since, self.waiting = None, None, ""
         if self.promotion is not None and not self.promotion.is_over:
             self.promotion.end()
-
-    def _takeover(self, age_s: float, *, has_waited: bool) -> Takeover:
-        """Bound the writes that a snapshot of this age lacks. The time since the home stopped serving does not count.
-
-        Its last lease began ``WAIT_S`` ago or earlier. A home that went down did so before the next renewal.
-        """
-        group, cluster, home = self._group, self._group.here.cluster, self._group.record.home
-        fenced_s = WAIT_S - LEASE_S if has_waited else 0.0
-        if has_waited:
-            down_s = WAIT_S - RENEW_S
-        else:
-            down_s = 0.0 if home in cluster.alive else group.now - cluster.missing_since(home)
-        lost_s, if_down_s = (max(1, math.ceil(age_s - each)) for each in (fenced_s, down_s))
-        return Takeover(home, max(0, int(group.here.clock.wall_s())), lost_s, if_down_s)
 
     def end_if_released(self) -> None:
         """End a former group whose home is lost and whose data an operator has released. No export will end it."""

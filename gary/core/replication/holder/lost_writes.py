@@ -1,0 +1,48 @@
+"""Bound the writes that a node loses when it takes over from a snapshot."""
+
+from __future__ import annotations
+
+import math
+
+from gary.core.failover.protocol import LEASE_S, RENEW_S, WAIT_S, Position
+from gary.core.failover.records import Takeover
+from gary.core.replication.participant import Participant
+from gary.core.replication.store.history import is_in_lineage
+
+
+def missed_s(group: Participant, base: Position) -> float:
+    """Return for how long the snapshot at ``base`` may have been missing writes."""
+    age_s = group.store.age_s(base)
+    if base.term >= group.record.term:
+        return age_s
+    # A former home may have served on during a partition, but has none of its successors' writes.
+    return max(age_s, group.here.clock.wall_s() - _replaced_at_s(group, base))
+
+
+def _replaced_at_s(group: Participant, base: Position) -> float:
+    """Return the earliest Unix time at which a later home than that of ``base`` may have begun."""
+    record, entry = group.record, group.state.group_entries.get(group.id)
+    takeover = entry.takeover if entry and entry.record.term == record.term else None
+    is_next = all(each.term.candidate == record.home for each in record.ancestors if each.term > base.term)
+    if takeover and is_next and takeover.former_home == base.term.candidate:
+        return takeover.at_s
+    # A promotion records no time. No home has begun before a snapshot from which its data descends.
+    inherited = [each for each in group.store.snapshots if is_in_lineage(record, each.position)]
+    return (inherited[-1] if inherited else group.store.snapshots[0]).taken_s
+
+
+def takeover_from(group: Participant, base: Position, *, has_waited: bool) -> Takeover:
+    """Bound the writes that the snapshot at ``base`` lacks. The time since the home stopped serving does not count.
+
+    Its last lease began ``WAIT_S`` ago or earlier. A home that went down did so before the next renewal.
+    """
+    cluster, home, age_s = group.here.cluster, group.record.home, missed_s(group, base)
+    fenced_s = WAIT_S - LEASE_S if has_waited else 0.0
+    if has_waited:
+        down_s = WAIT_S - RENEW_S
+    elif home in cluster.alive or base.term < group.record.term:
+        down_s = 0.0  # A home of whose term this node has no copy may have begun after this node last heard it.
+    else:
+        down_s = group.now - cluster.missing_since(home)
+    lost_s, if_down_s = (max(1, math.ceil(age_s - each)) for each in (fenced_s, down_s))
+    return Takeover(home, max(0, int(group.here.clock.wall_s())), lost_s, if_down_s)

@@ -1,0 +1,51 @@
+"""What a takeover reports as lost, and what a former home keeps when it returns."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.spec import Partition
+from tests.simulations.replicated import OFTEN, Replicated, database, live_data
+from tests.simulations.test_replication import group_on, with_copies, writers
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_a_returning_home_keeps_a_snapshot_only_if_it_has_written_since_the_last_copy(has_written):
+    world = Replicated()
+    cluster, stores = world.cluster, world.cluster.transfer_service.stores
+    stores.is_quiet = True
+    old = world.deploy(database(Partition.HEAL))
+    cluster.run(15.0)
+    cluster.kill(old)
+    new = world.until_served(but=old)
+    stores.is_quiet = not has_written
+    cluster.start(old)
+    cluster.run(15.0)
+
+    (group,) = cluster.answer(new, "status", {"app": "shop"})["replication"]
+    assert (world.serving(), live_data(old), len(group["kept"])) == ([new], (), has_written)
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_a_former_home_that_takes_over_again_counts_all_writes_of_its_successor_as_lost(is_promoted):
+    world, old = with_copies(3, Partition.HEAL, replace(OFTEN, copies=1))
+    cluster = world.cluster
+    (new,) = (host for host in world.holders() if host is not old)
+    (witness,) = (host for host in cluster.hosts if host not in (old, new))
+    witness.lacks_btrfs = True
+    cluster.cut(old)
+    if is_promoted:
+        group_on(new).candidacy.promote(is_forced=True)
+    assert cluster.run_until(lambda: new in world.serving(), 60.0)
+    cluster.run(served_s := 40.0)
+    cluster.kill(new)
+    cluster.heal()
+    assert cluster.run_until(lambda: writers(old) == [old.name] * 2, 120.0)
+
+    (entry,) = group_on(old).local.state.group_entries.values()
+    _, _, lost_s, if_down_s = entry.takeover
+    assert served_s <= if_down_s <= lost_s < served_s + 60
