@@ -311,7 +311,8 @@ def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -
     down_s = cluster.clock.now - killed_at
     assert phone.next(30.0).startswith(f"{home.name} is down")
     found = re.search(
-        r"shop/web/1 failed over and lost up to (\d+) s of writes to disk \((\d+) s if (.*) kept running\)\n(.*) at ",
+        r"shop/web/1 failed over and may have lost up to (\d+) s of writes to disk "
+        r"\((\d+) s if (.*) kept running\)\n(.*) at ",
         phone.until("failed", 60.0),
     )
     assert found.group(3, 4) == (home.name, f"{successor.name} took over from {home.name}")

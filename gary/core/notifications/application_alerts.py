@@ -176,7 +176,7 @@ def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[
                 lost = (
                     f"{if_down_s} s of writes to disk ({lost_s} s if {here.cluster.display_name(former)} kept running)"
                 )
-            title = f"{state.name}/{entry.slots[0]} failed over and lost up to {lost}"
+            title = f"{state.name}/{entry.slots[0]} failed over and may have lost up to {lost}"
             time = f"{at_s // 3600 % 24:02}:{at_s // 60 % 60:02}:{at_s % 60:02} UTC"
             detail = f"{here.cluster.display_name(home)} took over from {here.cluster.display_name(former)} at {time}."
             yield Alert(
