@@ -102,11 +102,12 @@ def test_an_agent_that_was_killed_thaws_what_it_had_frozen(down_s: float) -> Non
 
 def test_an_agent_that_starts_behind_a_closed_fence_freezes_within_one_lease() -> None:
     world, checker = World(), PausedContainers()
-    world.cluster.watch(checker)
     world.cluster.kill(world.home, with_host=False)
     world.black_out()
     world.cluster.start(world.home)
-    world.cluster.run(16.0)
+    for _ in range(16):
+        world.cluster.run(1.0)
+        checker.look(world.cluster)
     assert (world.container.is_paused, checker.findings) == (True, [])
 
 
