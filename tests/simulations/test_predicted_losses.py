@@ -185,7 +185,7 @@ def trial(seed):
     return [("contested" if row["is_contested"] else row["outcome"], key in after) for key, row in rows.items()]
 
 
-IN_CI = (60, 97, 187, 266)
+IN_CI = (60, 97, 187, 266, 820)
 
 
 @pytest.mark.parametrize("seed", [seed if seed in IN_CI else soak(seed) for seed in range(1000)])

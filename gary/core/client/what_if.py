@@ -241,7 +241,8 @@ class _Application:
     def _fate(self, group: Json) -> Fate:
         copies = [Copy(c["node"], c["age_s"], c["is_recent"], _fitness_of_copy(c)) for c in group["copies"]]
         mode, voters = Partition(group["mode"]), tuple(map(frozenset, group["voters"]))
-        facts = GroupFacts(mode, group["home"], voters, copies, group.get("uncopied", ""), self._unwritable)
+        uncopied, deposed = group.get("uncopied", ""), group.get("deposed", ())
+        facts = GroupFacts(mode, group["home"], voters, copies, uncopied, self._unwritable, deposed)
         return fate_of(facts, self._rooms)
 
     def _of_replicated(self, slot: Slot, group: Json) -> Prediction:

@@ -171,6 +171,7 @@ def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -
         "mode": mode.value,
         "home": record.home,
         "voters": voters,
+        "deposed": sorted(node for node, report in survey.reports.items() if report.is_deposed),
         "copies": copies,
         "without_mounts": [] if survey.home is None else survey.home.without_mounts,
         "uncopied": data_left_behind(state, survey.slots),

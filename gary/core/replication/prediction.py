@@ -42,7 +42,10 @@ class Copy(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GroupFacts:
-    """``uncopied``: a sentence about data that no copy has. ``abstaining``: voters that cannot write to disk."""
+    """``uncopied``: a sentence about data that no copy has. ``abstaining``: voters that cannot write to disk.
+
+    ``deposed``: former homes that cannot yet tell that their containers have stopped. They grant leases, but no votes.
+    """
 
     mode: Partition
     home: NodeId
@@ -50,6 +53,7 @@ class GroupFacts:
     copies: Sequence[Copy]
     uncopied: str = ""
     abstaining: Collection[NodeId] = ()
+    deposed: Collection[NodeId] = ()
 
 
 class Fate(NamedTuple):
@@ -78,7 +82,7 @@ def fate_of(group: GroupFacts, up: Collection[NodeId]) -> Fate:
         Obstacle.UNCOPIED: bool(group.uncopied),
         Obstacle.HELD: group.mode is Partition.HOLD,
         Obstacle.ONLY_VOTER: group.mode is Partition.FAILOVER and not is_elected,
-        Obstacle.NO_MAJORITY: is_elected and not record.has_majority(voters),
+        Obstacle.NO_MAJORITY: is_elected and not record.has_majority(voters.difference(group.deposed)),
         Obstacle.TOO_OLD: not newest.is_recent,
         Obstacle.NO_ABLE_HOLDER: best.fitness.grade is Grade.UNABLE,
     }

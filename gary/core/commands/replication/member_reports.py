@@ -79,6 +79,7 @@ class MemberReport:
       and resumes as soon as the voters answer.
     - ``written_bytes_per_day`` and ``slow_sync_ms``: see ``DiskLoad``.
     - ``without_mounts``: its slots that ask for replication, and whose containers mount no data.
+    - ``is_deposed``: see ``Voter``.
     """
 
     record: Record
@@ -111,6 +112,7 @@ class MemberReport:
     written_bytes_per_day: int = 0
     slow_sync_ms: int = 0
     without_mounts: list[Slot] = field(default_factory=list)
+    is_deposed: bool = False
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -196,6 +198,7 @@ def own_report(group: Group) -> MemberReport:
         written_bytes_per_day=local.store.load.written_bytes_per_day(local.now),
         slow_sync_ms=local.store.load.slow_sync_ms(local.now),
         without_mounts=_without_mounts(group) if is_home else [],
+        is_deposed=local.voter.is_deposed,
     )
 
 
