@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from nacl.exceptions import CryptoError
@@ -28,6 +29,7 @@ SEED_SIZE_BYTES = 32
 PUBLIC_SIZE_BYTES = 32
 SIGNATURE_SIZE_BYTES = 64
 _SALT_SIZE_BYTES = 16
+_PEERS_REMEMBERED_MAX = 1024
 _ARGON2_PASSES, _ARGON2_MEMORY_BYTES = 3, 64 * 1024 * 1024
 """Argon2id's cost, which suits a small host. Exported CA keys do not record it, so it must not change."""
 
@@ -129,6 +131,7 @@ def _passphrase_box(passphrase: bytes, salt: bytes) -> SecretBox:
     return SecretBox(key)
 
 
+@lru_cache(_PEERS_REMEMBERED_MAX)
 def wireguard_public(public: bytes) -> bytes:
     """Convert a node's public key to its WireGuard public key. Raises ``ValueError`` if the key is invalid."""
     try:
