@@ -39,6 +39,8 @@ T = TypeVar("T")
 class Refused(EngineUnavailable):
     """The engine responded with the HTTP error ``status``, and the message ``detail``."""
 
+    _SYMPTOM = "reports an error"
+
     def __init__(self, status: int, detail: str) -> None:
         super().__init__(NAME, detail)
         self.status = status

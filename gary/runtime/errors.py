@@ -25,8 +25,10 @@ class UnknownRuntime(RuntimeFailure):
 class EngineUnavailable(RuntimeFailure):
     """The container engine is unreachable or timed out. The operation may or may not have taken effect; retry it."""
 
+    _SYMPTOM = "does not answer"
+
     def __init__(self, runtime: str, detail: str) -> None:
-        super().__init__(f"the {runtime} engine does not answer: {detail}")
+        super().__init__(f"the {runtime} engine {self._SYMPTOM}: {detail}")
         self.runtime = runtime
         self.detail = detail
 

@@ -285,3 +285,7 @@ class TestRealEngine:
         await runtime.stop(created.id, 0)
         await runtime.keep_networks([])
         assert f"gary-{PLACE.network}" not in networks(engine)
+
+
+def test_an_error_response_is_not_reported_as_silence() -> None:
+    assert str(Refused(404, "no such image")) == "the docker engine reports an error: no such image"
