@@ -114,7 +114,9 @@ def test_a_host_that_was_replaced_by_a_join_is_not_reported_again() -> None:
     cluster.start(host)
     cluster.join(host, first)
     assert phone.during(QUIET_S) == ["Resolved: n1 is down"]
+    assert "all 2 other nodes are alive" in str(cluster.answer(first, "doctor"))
     restart_all(cluster)
     assert phone.during(QUIET_S) == []
+    assert "all 2 other nodes are alive" in str(cluster.answer(first, "doctor"))
     cluster.kill(host)
     assert phone.during(QUIET_S) == ["n1 is down"]

@@ -323,22 +323,22 @@ class _Examination:
         return UpgradeFacts(here.upgrade.settled >= latest, older, latest > formats.READS)
 
     def _peers(self) -> list[PeerFacts]:
-        here, found = self._node, []
+        here, found, replaced = self._node, [], self._node.losses.find_replaced()
         for member in here.swim.members():
-            if member.node == here.node or member.status is Status.LEFT:
+            if member.node == here.node or member.status is Status.LEFT or member.node in replaced:
                 continue
             profile = here.cluster.profile(member.node)
             name = here.cluster.display_name(member.node)
             since = None if member.status.live else here.clock.now - here.cluster.missing_since(member.node)
             known = (here.settings.version, PROTOCOL) if profile is None else (profile.version, profile.protocol)
             found.append(PeerFacts(name, *known, since))
-        return sorted([*found, *self._peers_unknown_to_gossip()], key=lambda peer: peer.name)
+        return sorted([*found, *self._peers_unknown_to_gossip(replaced)], key=lambda peer: peer.name)
 
-    def _peers_unknown_to_gossip(self) -> Iterator[PeerFacts]:
+    def _peers_unknown_to_gossip(self, replaced: set[NodeId]) -> Iterator[PeerFacts]:
         """Yield the peers that are saved on disk but unknown to gossip."""
         here = self._node
         for node, address in here.enrolment.peers.items():
-            if not here.cluster.knows(node) and node not in here.cluster.left:
+            if not here.cluster.knows(node) and node not in here.cluster.left and node not in replaced:
                 away_s = here.clock.now - here.cluster.missing_since(node)
                 yield PeerFacts(here.enrolment.name_of(node), here.settings.version, PROTOCOL, away_s, address)
 
