@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Annotated
 
 import typer
@@ -46,12 +46,23 @@ def change_services(
     return answer
 
 
-def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
-    if as_json:
-        print_json(answer)
-        return
-    from gary.cli.output.deploy_plan import change_lines, warning_lines
+def warn_before_change(plan: Answer) -> list[str]:
+    """Say which failovers the planned change ends. Return the lines that were printed."""
+    from gary.cli.output.deploy_plan import failover_warnings
 
+    lines = [f"warning: {warning}" for warning in failover_warnings(plan)]
+    print_stderr(*lines)
+    return lines
+
+
+def print_changes(answer: Answer, as_json: bool, *, dry_run: bool, warned: Collection[str] = ()) -> None:
+    """``warned``: the lines of ``warn_before_change``, which are not repeated."""
+    from gary.cli.output.deploy_plan import change_lines, failover_warnings, warning_lines
+
+    if as_json:
+        lowered = failover_warnings(answer)
+        print_json({**answer, "warnings": [*lowered, *answer.get("warnings", ())]} if lowered else answer)
+        return
     lines = change_lines(answer)
     name = answer.get("name")
     verb = "would be " if dry_run else ""
@@ -63,7 +74,7 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
         print_stderr(*wrapped(f"note: {note}"))
     if not lines and not any(row.get("outcome") == "waits" for row in answer.get("host_loss", ())):
         return
-    for warning in warning_lines(answer):
+    for warning in (line for line in warning_lines(answer) if line not in warned):
         print_stderr(*wrapped(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
         print_stderr(f"saved on {', '.join(map(str, durable_on))}")

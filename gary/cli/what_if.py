@@ -12,12 +12,14 @@ from gary import operations as ops
 from gary.cli.application_names import is_application
 from gary.cli.client import SUMMARIES_AT_ONCE, Answer
 from gary.cli.output.deploy_plan import address_change
+from gary.cli.output.problems import lost_lines, silent_ids
 from gary.core.client.what_if import Outcome, Prediction, Remedy, live_nodes, predict, zones
 from gary.core.client.what_if_addresses import AddressOutcome, AddressPrediction, predict_addresses
 from gary.core.client.what_if_protection import lowered_protection
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 
 Call = Callable[..., Answer]
@@ -103,18 +105,14 @@ def cluster_facts(call: Call) -> ClusterFacts:
     listing = call(ops.PS)
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
         found = list(pool.map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)]))
-    left_out = [*(each for each in found if isinstance(each, str)), *unlisted_lines(listing)]
+    left_out = [*(each for each in found if isinstance(each, str)), *lost_lines(listing), *unlisted_lines(listing)]
     return ClusterFacts(call(ops.NODES)["nodes"], [each for each in found if not isinstance(each, str)], left_out)
 
 
 def unlisted_lines(listing: Answer) -> list[str]:
-    """Return a sentence for each kind of deployment that the answer to ``ps`` could not describe."""
-    causes = {"withheld": "your key has no access", "unanswered": "no response from the nodes"}
-    return [
-        f"{counted(len(listing[key]), 'deployment')} left out: {cause}"
-        for key, cause in causes.items()
-        if listing.get(key)
-    ]
+    """Return a sentence for each kind of deployment that the answer to ``ps`` omits, except lost ones."""
+    causes = {"your key has no access": listing.get("withheld"), "no response from the nodes": silent_ids(listing)}
+    return [f"{counted(len(ids), 'deployment')} left out: {cause}" for cause, ids in causes.items() if ids]
 
 
 def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
@@ -145,16 +143,12 @@ def _address_row(prediction: AddressPrediction, names: dict[NodeId, str]) -> dic
 def _remedy(prediction: Prediction) -> dict[str, str] | None:
     app, slot = prediction.application, prediction.slot
     match prediction.remedy:
-        case Remedy.PROMOTE:
-            return {
-                "command": shell_command("gary promote {}/{}", app, slot),
-                "effect": "starts it from the newest data that is left",
-            }
-        case Remedy.PROMOTE_PARTIAL:
-            return {
-                "command": shell_command("gary promote {}/{} --force", app, slot),
-                "effect": "starts it elsewhere, where the volume that is not copied may be EMPTY",
-            }
+        case Remedy.PROMOTE | Remedy.PROMOTE_FORCED | Remedy.PROMOTE_PARTIAL:
+            hint = promotion_hint(f"{app}/{slot}", needs_force=prediction.remedy is not Remedy.PROMOTE)
+            effect = "starts it from the newest data that is left"
+            if prediction.remedy is Remedy.PROMOTE_PARTIAL:
+                effect = "starts it elsewhere, where the volume that is not copied may be EMPTY"
+            return {"command": hint.command, "effect": "; ".join(filter(None, (effect, hint.precaution)))}
         case Remedy.RELEASE:
             return {"command": shell_command("gary release {}/{}", app, slot), "effect": "starts it EMPTY elsewhere"}
         case Remedy.DEPLOY:

@@ -28,6 +28,8 @@ from gossip import VERSIONS, Advertisement, VersionRange
 
 ADVERTISE_S = 1.0
 """Changes within this interval are published together."""
+DRAIN_POLL_S_MAX = 2.0
+"""If ``gary drain`` has not asked for the progress for this long, it has ended."""
 KEEPS_MAX = 500
 """The maximum number of removed deployments whose leftover volumes a node advertises. The list takes 8 KB."""
 
@@ -71,7 +73,7 @@ class Advertising:
     """The publisher of this node's advertisement: its profile and the ids of its deployments.
 
     ``key`` is the node's public key. ``deployments`` is a live view of the node's deployments. ``publish`` sends an
-    advertisement to the cluster. ``host_epoch``: see ``Boot``.
+    advertisement to the cluster. ``host_epoch``: see ``Boot``. ``has_unmoved()``: see ``has_unmoved_replicas``.
 
     The node has three reasons to drain: an operator has drained it (``is_drained``), its host is shutting down, or it
     is leaving the cluster. Call ``Node.announce_offers`` after changing one.
@@ -91,6 +93,7 @@ class Advertising:
         retained_data: RetainedData,
         conditions: Conditions,
         host_epoch: int = 0,
+        has_unmoved: Callable[[], bool] = bool,
     ) -> None:
         self.name = settings.name
         self.only_votes = SERVICES in settings.policy.declines
@@ -100,6 +103,9 @@ class Advertising:
         self.is_shutting_down = False
         self.is_leaving = False
         self.reservations = Reservations(deployments)
+        self._clock = clock
+        self._has_unmoved = has_unmoved
+        self._drain_timer = 0
         self._upgrade = upgrade
         self._retained_data = retained_data
         self._node = node
@@ -119,6 +125,20 @@ class Advertising:
     def is_draining(self) -> bool:
         """Whether this node takes no new work, and hands over its stateless replicas."""
         return self.is_drained or self.is_shutting_down or self.is_leaving
+
+    def drain_polled(self) -> None:
+        """Note that a command still waits for the drain, which therefore has not failed."""
+        self._clock.forget(self._drain_timer)
+        self._drain_timer = self._clock.after(DRAIN_POLL_S_MAX, self._drain_command_ended)
+        self.publish()
+
+    def _drain_command_ended(self, now: float) -> None:
+        self._drain_timer = 0
+        self.publish()
+
+    def _has_drain_failed(self) -> bool:
+        is_planned = self._drain_timer or self.is_shutting_down or self.is_leaving
+        return self.is_drained and not is_planned and self._has_unmoved()
 
     def room(self) -> AvailableResources:
         """Return this node's free CPUs, memory and container count, with its labels and the ports in use."""
@@ -183,6 +203,7 @@ class Advertising:
             faults=self.conditions.faults,
             unreachable=self.conditions.unreachable,
             paths=self.conditions.paths,
+            has_drain_failed=self._has_drain_failed(),
         )
 
     def publish_soon(self) -> None:

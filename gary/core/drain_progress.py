@@ -58,6 +58,17 @@ def unfinished_slots(deployments: Iterable[Deployment], node: NodeId) -> list[Lo
     return found
 
 
+def has_unmoved_replicas(deployments: Iterable[Deployment], node: NodeId) -> bool:
+    """Whether ``node`` still has a stateless replica that it has offered to other nodes."""
+    return any(
+        promise.yielding
+        and promise.reason_code is not ReasonCode.COMPLETED
+        and not deployment.handover.is_stateful(deployment.state, promise.slot)
+        for deployment in deployments
+        for promise in deployment.state.promises_of(node)
+    )
+
+
 def needs_another_node(local: LocalSlot, node: NodeId) -> bool:
     """Whether ``node`` has offered the slot, and keeps running it until another node has taken it over."""
     return any(promise.slot == local.slot and promise.yielding for promise in local.deployment.state.promises_of(node))

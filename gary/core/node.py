@@ -31,6 +31,7 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
+from gary.core.drain_progress import has_unmoved_replicas
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
@@ -198,6 +199,7 @@ class Node:
             self.retained_data,
             self.conditions,
             boot.host_epoch,
+            lambda: has_unmoved_replicas(self.deployments.values(), self.node),
         )
         self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
         self.losses = Losses(self, stored.records[Table.NODE], self.standing.ledger.expulsions)

@@ -115,6 +115,21 @@ def test_a_held_service_is_promoted_only_by_force_and_its_lost_writes_are_kept_u
 
 
 @pytest.mark.long
+def test_every_hint_works_as_printed_when_one_of_two_hosts_is_dead(it: Console) -> None:
+    it.begin(Partition.HOLD, 2)
+    outputs = [it.run(f"what-if {it.home.name}")]
+    it.cluster.kill(it.home)
+    it.cluster.run(20.0)
+    outputs += [it.run("status shop"), it.run("ps"), it.run("release shop/web/1", 5)]
+    for output in (*outputs, str(it.cluster.answer(it.at, "doctor"))):
+        text = " ".join(output.split())
+        assert text.count("gary promote") == text.count("gary promote shop/web/1 --force") > 0
+        assert "is switched off" in text
+    it.run("promote shop/web/1 --force")
+    assert it.world.serving() == [it.at]
+
+
+@pytest.mark.long
 def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Console) -> None:
     it.begin(Partition.FAILOVER)
     it.home.fails_transfers = True
@@ -122,6 +137,7 @@ def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Cons
     it.cluster.kill(it.home)
     it.cluster.run(30.0)
     assert it.group()["waiting"]["code"] == "copy_too_old"
+    assert "newest copy, run: gary promote shop/web/1\n" in it.run("ps")
     assert it.json("promote shop/web")["is_elected"]
     assert it.writers()[0] == it.home.name
 

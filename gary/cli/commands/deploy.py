@@ -1,6 +1,7 @@
 """``gary deploy``: deploy or update an application from its Compose files."""
 
 import contextlib
+import dataclasses
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -18,6 +19,7 @@ from gary.cli.deploy_steps import (
     wait_for_replication,
     wait_for_upgrade,
     warn_about_networks,
+    warn_before_change,
 )
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
@@ -171,6 +173,7 @@ def deploy(
     body |= {field: True for field, is_set in (("no_way_back", no_way_back), ("take_over", take_over)) if is_set}
     body |= {"use_data": use_data} if use_data else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
+    warned: list[str] = []
     with contextlib.ExitStack() as taking_over:
         with contextlib.ExitStack() as temporary_files:
             artifacts, app = PayloadSpool(temporary_files), found.spec.name
@@ -191,6 +194,7 @@ def deploy(
             )
 
             def send(chosen: "LocalArtifacts") -> Answer:
+                chosen = dataclasses.replace(chosen, preview=lambda plan: warned.extend(warn_before_change(plan)))
                 with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
                     return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
 
@@ -198,7 +202,7 @@ def deploy(
                 taking_over.enter_context(planned.explaining_failure())
             answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
         answer = with_unsaved_data_warnings(answer, found)
-        print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
+        print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")), warned=warned)
         if answer.get("waits_for"):
             wait_for_upgrade(answer, detach=detach)
             return

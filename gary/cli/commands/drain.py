@@ -9,7 +9,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.options import AsJson, MoveData, client
 from gary.cli.streamed_result import streamed_result
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_result, print_stderr, print_stdout, print_warnings
+from gary.cli.terminal import print_json, print_result, print_stderr, print_stdout, print_warnings
 from gary.operations import DRAIN_TIMEOUT_S
 from gary.shell_commands import shell_command
 
@@ -60,13 +60,16 @@ def drain(
 
 
 def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> None:
-    """Say which services have less protection without ``node``. Scripts get that from ``gary what-if --json``."""
+    """Say which services have less protection without ``node``."""
     if not node:
         agent.require_one_host()
-    if not as_json:
-        from gary.cli.protection import removal_warnings
+    from gary.cli.protection import removal_warnings
 
-        print_warnings(removal_warnings(agent.call, node))
+    warnings = removal_warnings(agent.call, node)
+    if not as_json:
+        print_warnings(warnings)
+    elif warnings:
+        print_json({"message": "; ".join(warnings), "warnings": warnings})
 
 
 def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:

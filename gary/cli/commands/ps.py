@@ -38,18 +38,15 @@ def ps(
         print_json(answer)
         return
     from gary.cli.output.cells import rows_of
-    from gary.cli.output.problems import degraded_lines, other_lines
+    from gary.cli.output.problems import degraded_lines, lost_lines, other_lines, silent_ids
     from gary.cli.output.ps import ps_table
 
     show(ps_table(answer))
     print_stdout(
         *degraded_lines(answer), *(line for row in rows_of(answer, "deployments") for line in other_lines(row))
     )
-    lost = {str(row.get("deployment")): rows_of(row, "nodes") for row in rows_of(answer, "lost")}
-    for id, nodes in lost.items():
-        names = ", ".join(str(node.get("name")) for node in nodes)
-        print_stdout(f"deployment {id[:8]} is stored only on hosts that are down: {names}; run 'gary doctor'")
-    if unanswered := [id for id in answer.get("unanswered") or () if str(id) not in lost]:
+    print_stdout(*lost_lines(answer))
+    if unanswered := silent_ids(answer):
         print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):
         print_stderr(

@@ -15,6 +15,7 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
     wait_for_upgrade,
+    warn_before_change,
 )
 from gary.cli.options import App, AsJson, Yes, client
 from gary.cli.subcommands import subcommand
@@ -55,9 +56,10 @@ def rollback(
     if dry_run:
         print_changes(plan, as_json, dry_run=True)
         return
+    warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
         answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan.get("from_stamp"))
-    print_changes(answer, as_json, dry_run=bool(answer.get("waits_for")))
+    print_changes(answer, as_json, dry_run=bool(answer.get("waits_for")), warned=warned)
     if answer.get("waits_for"):
         wait_for_upgrade(answer, detach=detach)
     elif not detach:

@@ -141,8 +141,8 @@ def _copies(app: str, status: Answer) -> Node:
 
     def row(group: Answer) -> list[Node]:
         waiting = as_mapping(group["waiting"])
-        promote = Command(shell_command("gary promote {}/{}", app, group["name"]))
-        advice: tuple[Node, ...] = (promotion_advice(waiting), promote) if waiting.get("needs_operator") else ()
+        hint = promotion_advice(app, group)
+        advice: tuple[Node, ...] = (hint.advice, Command(hint.command)) if waiting.get("needs_operator") else ()
         problems = lines(filter(None, (waiting.get("reason"), *group["problems"], *advice)))
         return [group["name"], group["mode"], group["home"], lines(map(copy, group["copies"])), problems]
 

@@ -8,7 +8,7 @@ from gary.cli.client import Answer
 from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import rows_of
-from gary.cli.output.problems import first_causes, other_lines
+from gary.cli.output.problems import first_causes, lost_hosts, other_lines
 from gary.cli.output.sizes import format_size
 from gary.cli.what_if import unlisted_lines
 from gary.core.commands.node_names import counted, listed
@@ -26,16 +26,18 @@ def overview_page(data: PageData) -> list[Node]:
     hosts.sort(key=lambda node: (node["status"] == "alive", not node.get("problems"), not node.get("drained")))
     loads = {row["node"]: row for row in rows_of(stats or {}, "hosts")}
     headings = ("Host", "State", "Zone", "CPU", "Memory", "Containers", "If it dies")
+    lost, unlisted = lost_hosts(listing), unlisted_lines(listing)
+    rows = [*(_lost_row(id, names) for id, names in lost.items()), *map(_row, applications)]
+    empty = note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy"))
     return [
-        _totals(applications, hosts),
+        _totals(applications, len(lost), hosts),
         section(
             "Applications",
-            table(
-                "Applications", ("Application", "State", "Healthy", "Attention", "Stored on"), map(_row, applications)
-            )
-            if applications
-            else note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy")),
-            *map(note, unlisted_lines(listing)),
+            table("Applications", ("Application", "State", "Healthy", "Attention", "Stored on"), rows)
+            if rows
+            else None,
+            None if rows or unlisted else empty,
+            *map(note, unlisted),
         ),
         section("Hosts", table("Hosts", headings, (_host_row(node, loads.get(node["node"], {})) for node in hosts))),
         section(
@@ -51,19 +53,19 @@ def overview_page(data: PageData) -> list[Node]:
     ]
 
 
-def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
+def _totals(applications: list[Answer], lost_count: int, hosts: list[Answer]) -> Node:
     def tile(good: int, total: int, what: str, others: str, trouble: str = "degraded") -> Node:
         state = badge("whole", "all fine") if good == total else badge(trouble, f"{total - good} {others}")
         return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
 
-    trouble = "degraded" if any(row["state"] == "degraded" for row in applications) else "converging"
+    trouble = "degraded" if lost_count or any(row["state"] == "degraded" for row in applications) else "converging"
     alive = sum(node["status"] == "alive" for node in hosts)
     faulty = sum(node["status"] == "alive" and bool(node.get("problems")) for node in hosts)
     return tag(
         "div.totals",
         tile(
             sum(row["state"] == "whole" for row in applications),
-            len(applications),
+            len(applications) + lost_count,
             "applications whole",
             "not whole",
             trouble,
@@ -92,6 +94,11 @@ def _row(row: Answer) -> list[Node]:
     healthy = f"{row['healthy']} of {row['wanted']}"
     attention = "; ".join((*_attention(row), *stopped))
     return [link(row["name"], "app", row["name"]), badge(row["state"]), healthy, attention, listed(row["members"], 3)]
+
+
+def _lost_row(id: str, hosts: list[str]) -> list[Node]:
+    attention = tag("span", "It is stored only on hosts that are down. ", Command("gary doctor"))
+    return [f"deployment {id[:8]}", badge("down"), None, attention, listed(hosts, 3)]
 
 
 def _host_row(node: Answer, load: Answer) -> list[Node]:

@@ -57,8 +57,11 @@ def address_change(services: Sequence[str]) -> str:
     return f"{', '.join(services)}: clients must use another address; to keep one, add 'address: IP' to x-gary"
 
 
+def failover_warnings(answer: Answer) -> list[str]:
+    lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
+    return [f"with this change, {lowered} will no longer fail over if a host is lost"] if lowered else []
+
+
 def warning_lines(answer: Answer) -> list[str]:
     """Return the agent's warnings about a deploy, such as replicas that do not fit on any node."""
-    lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
-    first = [f"with this change, {lowered} will no longer fail over if a host is lost"] if lowered else []
-    return [f"warning: {warning}" for warning in (*first, *as_strings(answer.get("warnings")))]
+    return [f"warning: {warning}" for warning in (*failover_warnings(answer), *as_strings(answer.get("warnings")))]

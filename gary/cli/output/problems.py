@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.cli.client import Answer
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.problem_codes import ProblemCode
+from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 
 _CAUSES_SHOWN = 3
@@ -67,14 +68,32 @@ def _lines_of_older_agent(summary: Answer) -> list[str]:
     app, groups, lines = cell(summary.get("name")), as_mapping(summary.get("replication")), []
     status = shell_command("gary status {}", app)
     for slot in as_strings(groups.get("waiting")):
-        promote = shell_command("gary promote {}/{}", app, slot)
-        lines.append(f"{app}/{slot} is not running; to start it from its newest copy, run: {promote}")
+        name = f"{app}/{slot}"
+        lines.append(f"{name} is not running; {promotion_hint(name, needs_force=True)}")
     if late := groups.get("late_copies"):
         lines.append(f"{app} has {cell(late)} late {'copy' if late == 1 else 'copies'}; see: {status}")
     for key, trouble in (("damaged", "damaged on a host"), ("not_replicated", "not replicated")):
         if slots := ", ".join(as_strings(groups.get(key))):
             lines.append(f"the data of {slots} of {app} is {trouble}; see: {status}")
     return lines
+
+
+def lost_hosts(listing: Answer) -> dict[str, list[str]]:
+    """Return the ID of each deployment that only down hosts store, with their names."""
+    rows = rows_of(listing, "lost")
+    return {cell(row.get("deployment")): [cell(node.get("name")) for node in rows_of(row, "nodes")] for row in rows}
+
+
+def lost_lines(listing: Answer) -> list[str]:
+    return [
+        f"deployment {id[:8]} is stored only on hosts that are down: {', '.join(names)}; run 'gary doctor'"
+        for id, names in lost_hosts(listing).items()
+    ]
+
+
+def silent_ids(listing: Answer) -> set[str]:
+    """Return the deployments whose nodes have not responded, and are not known to be down."""
+    return set(as_strings(listing.get("unanswered"))) - lost_hosts(listing).keys()
 
 
 def degraded_lines(listing: Answer) -> list[str]:

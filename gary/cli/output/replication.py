@@ -13,6 +13,7 @@ from gary.cli.output.moves import slots_of
 from gary.cli.output.sizes import format_size
 from gary.cli.output.styles import BAD, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
+from gary.promotion_hints import PromotionHint, promotion_hint
 from gary.shell_commands import shell_command
 
 
@@ -63,11 +64,10 @@ def _copy_state(copy: Answer) -> Text:
     return Text("copying", PENDING) if copy.get("age_s") is None else Text("current", GOOD)
 
 
-def promotion_advice(waiting: Answer) -> str:
-    """Return the words before the command that ends a wait. An older agent does not say whether it is in doubt."""
-    if waiting.get("is_in_doubt", True):
-        return "it may still be running on an unreachable host; only if those are switched off, run:"
-    return "to start from the newest copy, run:"
+def promotion_advice(app: str, group: Answer) -> PromotionHint:
+    """Return how to end a group's wait. An agent before 0.17 does not say whether that works without ``--force``."""
+    needs_force = bool(as_mapping(group.get("waiting")).get("needs_force", True))
+    return promotion_hint(f"{app}/{cell(group.get('name'))}", needs_force=needs_force)
 
 
 def _notes(app: str, group: Answer) -> list[str]:
@@ -81,7 +81,7 @@ def _notes(app: str, group: Answer) -> list[str]:
     if waiting := as_mapping(group.get("waiting")):
         lines.append(f"waiting: {cell(waiting.get('reason'))}")
         if waiting.get("needs_operator"):
-            lines.append(f"{promotion_advice(waiting)} {shell_command('gary promote {}/{}', app, name)}")
+            lines.append(str(promotion_advice(app, group)))
     running = (row for row in rows_of(group, "operations") if row.get("step") in ("running", "copying", "stopped"))
     lines += [f"{cell(row.get('kind'))} in progress: {operation_line(row) or 'beginning'}" for row in running]
     lines += _restore_advice(app, group)

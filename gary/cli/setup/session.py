@@ -96,7 +96,7 @@ class Session(contextlib.ExitStack):
             on_each(hosts, Host.inspect)
         return hosts
 
-    def agree(self, rows: Sequence[Mapping[str, Any]], notes: Sequence[str]) -> bool:
+    def agree(self, rows: Sequence[Mapping[str, Any]], notes: Sequence[str], **json_fields: object) -> bool:
         """Show a plan, and ask. Return false for a dry run. Raises ``CommandError`` unless the user agrees."""
         if not self.as_json:
             columns = [name for name in ("host", "system", "ip") if name in rows[0]]
@@ -107,7 +107,7 @@ class Session(contextlib.ExitStack):
             print_stdout("", *notes)
         if self._is_dry_run:
             if self.as_json:
-                print_json({"context": self.context, "dry_run": True, "hosts": rows})
+                print_json({"context": self.context, "dry_run": True, "hosts": rows, **json_fields})
             return False
         if not self._is_confirmed:
             if self.as_json or not is_interactive():

@@ -41,13 +41,15 @@ def uninstall_from(session: Session) -> None:
     stopping = sorted(
         {name for h in hosts if h.facts.agent and h.name not in leaving for name in h.facts.agent.deployments}
     )
+    warnings = protection_warnings([host for host in hosts if host.name in leaving])
+    fields = {"warnings": warnings} if warnings else {}
     notes = [
         *([f"These applications stop: {', '.join(stopping)}."] if stopping else []),
-        *(f"Warning: {line}." for line in protection_warnings([host for host in hosts if host.name in leaving])),
+        *(f"Warning: {line}." for line in warnings),
         "Docker, volumes, /etc/gary and /var/lib/gary stay.",
         *replicated_data_notes([host.facts for host in hosts], leaving),
     ]
-    if not session.agree(rows, notes):
+    if not session.agree(rows, notes, **fields):
         return
     with Steps() as steps:
 
@@ -69,7 +71,7 @@ def uninstall_from(session: Session) -> None:
         on_each(hosts, remove)
     session.remember(removed=[host.shell.address for host in hosts])
     if session.as_json:
-        print_json({"context": session.context, "dry_run": False, "hosts": rows})
+        print_json({"context": session.context, "dry_run": False, "hosts": rows, **fields})
     else:
         print_stdout(f"removed Gary from {counted(len(hosts), 'host')}; the data is still there")
         if not leaving and any(row["replicated_data"] for row in rows):

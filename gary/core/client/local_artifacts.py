@@ -47,7 +47,7 @@ class LocalArtifacts:
     ``progress`` receives progress lines for the user. ``at_hand`` has the images found in the user's own engine.
     ``built`` names those that came from a ``build``, which are not looked up anywhere else. An image that a dry run
     would build is only in ``built``. If ``resolve`` reports a moved tag for a service in ``unconfirmed``, the deploy
-    raises ``TagsMoved``.
+    raises ``TagsMoved``. ``preview`` gets the response to a dry run, before an application with failover is changed.
     """
 
     upload: Upload
@@ -58,6 +58,7 @@ class LocalArtifacts:
     blobs: tuple[Blob, ...] = ()
     kept: KeptImages = field(default_factory=dict)
     unconfirmed: frozenset[str] = frozenset()
+    preview: Callable[[Mapping[str, Any]], None] | None = None
 
     def arguments(self) -> dict[str, Any]:
         """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""

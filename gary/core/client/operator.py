@@ -190,6 +190,9 @@ class Operator:
             spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
         _check_domains(spec, present)
+        if cargo.preview and resolved.get("has_failover") and not is_dry_run:
+            *_, plan = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec, "dry_run": True})
+            cargo.preview(plan)
         *_, answer = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec})
         if "anonymous_data" in resolved:
             from gary.core.client.image_volumes import anonymous_data_warnings

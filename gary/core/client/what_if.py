@@ -40,12 +40,14 @@ class Remedy(StrEnum):
     """The command that starts a replica which stays down."""
 
     PROMOTE = "promote"
+    PROMOTE_FORCED = "promote_forced"
     PROMOTE_PARTIAL = "promote_partial"
     RELEASE = "release"
     DEPLOY = "deploy"
 
 
-_REMEDIES = dict.fromkeys(Obstacle, Remedy.PROMOTE) | {
+_REMEDIES = dict.fromkeys(Obstacle, Remedy.PROMOTE_FORCED) | {
+    Obstacle.TOO_OLD: Remedy.PROMOTE,
     Obstacle.NO_COPY: Remedy.RELEASE,
     Obstacle.UNCOPIED: Remedy.PROMOTE_PARTIAL,
     Obstacle.NO_ABLE_HOLDER: None,
@@ -215,7 +217,7 @@ class _Application:
             if row["node"] not in self._lost:
                 if group is not None and self._fate(group).obstacle is Obstacle.FENCED:
                     reason = Obstacle.FENCED.value
-                    yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE)
+                    yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=_REMEDIES[Obstacle.FENCED])
             elif not self._members:
                 reason = "no node that stores the application survives"
                 yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.DEPLOY)

@@ -120,10 +120,7 @@ def _result(here: CommandedNode, node: NodeId, report: Json) -> Json:
 def _unfinished(name: str, report: Json) -> CommandError:
     remaining = f"{counted(report.get('moving', 0), 'replica')} not moved yet{report.get('detail', '')}"
     undo = shell_command("gary undrain {}", name)
-    hint = (
-        "the node stays drained, which delays alarms about it, and its replicas keep running until they can move; "
-        f"to undo that, run: {undo}"
-    )
+    hint = f"the node stays drained, and its replicas keep running until they can move; to undo that, run: {undo}"
     if report.get("is_stranded"):
         message = f"cannot finish draining {name}: no other node accepts replicas ({remaining})"
         return CommandError(ErrorCode.CONFLICT, message, hint)
@@ -148,6 +145,7 @@ class Draining:
                 "the request is not signed with the cluster's current CA key",
                 "if the CA was just rotated, try again in a few seconds",
             )
+        here.advertising.drain_polled()
         if wanted is not None:
             await wait_for(here.persist, [put_drained(is_drained=wanted)])
             self._replication = None

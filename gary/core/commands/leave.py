@@ -21,7 +21,7 @@ from gary.core.replication.home.successors import best_holder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
-from gary.shell_commands import shell_command
+from gary.promotion_hints import promotion_hint
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -160,9 +160,7 @@ def _check_still_home(here: CommandedNode) -> None:
         if is_listed and len(local.record.all_voters) > 1 and not is_sure:
             name = f"{local.deployment.name}/{local.saved.store.name}"
             message = f"cannot abandon the data of {name}: this node has no lease, so another one may serve it"
-            hint = shell_command(
-                "wait until its voters are reachable; if they are lost, run: gary promote {} --force", name
-            )
+            hint = f"wait until its voters are reachable; or, {promotion_hint(name, needs_force=True)}"
             raise CommandError(ErrorCode.REFUSED, message, hint)
 
 

@@ -10,6 +10,7 @@ from gary.core.commands.command import Command, Json, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
@@ -25,6 +26,7 @@ from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.suitability import assess
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
+from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 from gary.spec import Mount, Spec
 from gary.spec.host_data import UNKNOWN, has_initial_contents
@@ -45,10 +47,14 @@ def _check_no_copy(here: CommandedNode, deployment: Deployment, survey: Survey) 
     cluster = here.cluster
     silent = (node for node in survey.record.holders if node in cluster.alive and node not in survey.reports)
     if hosts := sorted(map(cluster.display_name, (*dict(survey.copies()), *silent))):
-        verb = "move" if survey.may_home_serve else "promote"
         message = f"cannot release {survey.name}: there is a copy of its data on {listed(hosts)}"
-        command = shell_command("gary {} {}/{}", verb, deployment.name, survey.name)
-        hint = f"to start it elsewhere with its data, run: {command}"
+        if survey.may_home_serve:
+            hint = shell_command(
+                "to start it elsewhere with its data, run: gary move {}/{}", deployment.name, survey.name
+            )
+        else:
+            name = f"{deployment.name}/{survey.name}"
+            hint = str(promotion_hint(name, needs_force=needs_force(here, deployment.state, survey)))
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 

@@ -14,12 +14,13 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.health.problems import Problem, of_group, on_one_node, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
-from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, patience_for
+from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, is_under_maintenance, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import REMEMBERED_S, TURN_S, Alert, Kind, Subject
 from gary.core.replication.prediction import Obstacle, fate_of, recorded_group
 from gary.identity import DeploymentId, NodeId
 from gary.problem_codes import ProblemCode
+from gary.promotion_hints import promotion_hint
 from gary.reasons import describe
 from gary.shell_commands import shell_command
 
@@ -109,7 +110,7 @@ def _degraded(here: NotifyingNode, id: DeploymentId, state: State, problem: Prob
     """Each ``cause`` has its own time, so that a series of short problems, as in a deploy, makes no message."""
     node, host = problem.node, here.cluster.display_name(problem.node)
     cause, detail = f"{problem.code} {node}", f"On {host}, {problem.cause}" if node else problem.cause
-    patience_s = PLANNED_S * here.cluster.is_drained(node)
+    patience_s = PLANNED_S * is_under_maintenance(here, node)
     match problem.code:
         case ProblemCode.NODE_NOT_RESPONDING:
             detail, patience_s = f"It waits for {host}, which is down.", patience_for(here, node)
@@ -158,11 +159,12 @@ def _promotions(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator
         facts = replace(recorded_group(record, spec.mode), uncopied=data_left_behind(state, entry.slots))
         if fate_of(facts, record.nodes.intersection(alive)).obstacle in (Obstacle.HELD, Obstacle.ONLY_VOTER):
             name, host = f"{state.name}/{spec.name}", here.cluster.display_name(record.home)
+            hint = promotion_hint(name, needs_force=True, host=host)
             detail = (
                 f"No host takes over by itself. If you can bring {host} back, nothing is lost. To start from the "
-                f"newest copy instead, first make sure that {host} is switched off, or two hosts may accept writes."
+                f"newest copy instead, {hint.precaution}, or two hosts may accept writes."
             )
-            action = f"Then run: {shell_command('gary promote {} --force', name)}"
+            action = f"Then run: {hint.command}"
             subject = Subject(Kind.PROMOTE, id, "", group)
             yield Alert(subject, f"{name} waits for {host}", detail, action, patience_for(here, record.home))
 

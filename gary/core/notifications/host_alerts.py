@@ -25,10 +25,17 @@ FREE_BYTES_ENOUGH = 10 * 1024**3
 """A large disk is not nearly full while it has this much room."""
 
 
+def is_under_maintenance(here: NotifyingNode, node: NodeId) -> bool:
+    """Whether ``node`` is drained. That does not count while it runs replicas that could not move."""
+    profile = here.cluster.profile(node)
+    return profile is not None and profile.is_drained and not profile.has_drain_failed
+
+
 def patience_for(here: NotifyingNode, node: NodeId) -> float:
     """Return how long ``node`` may be down without an alarm."""
     profile = here.cluster.profile(node)
-    if node in here.cluster.awaited or (profile is not None and not profile.room.accepting):
+    is_planned = profile is not None and not profile.room.accepting and not profile.has_drain_failed
+    if node in here.cluster.awaited or is_planned:
         return PLANNED_S
     return LOST_S if here.cluster.knows(node) else UNSEEN_S
 
@@ -44,7 +51,7 @@ def is_offline(here: NotifyingNode) -> bool:
 
 
 def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
-    """Yield the alerts that every node can see. A drained host is under maintenance, and has none."""
+    """Yield the alerts that every node can see. A host under maintenance has none."""
     cluster, gone = here.cluster, gone_nodes(here)
     for node in cluster.away():
         if node not in gone and (cluster.knows(node) or not is_offline(here)):
@@ -52,7 +59,7 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
                 "Other hosts take over what they can. Check its power, its network and its agent. If it is lost, "
                 "give a new host its name, and add that with 'gary setup'."
             )
-            patience_s = math.inf if cluster.is_drained(node) else patience_for(here, node)
+            patience_s = math.inf if is_under_maintenance(here, node) else patience_for(here, node)
             yield Alert(
                 Subject(Kind.LOST, "", node),
                 f"{here.cluster.display_name(node)} is down",
@@ -67,7 +74,7 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
         name = cluster.display_name(node)
         for problem in host_problems(node, view, cluster.display_name):
             subject, title = Subject(Kind.FAULT, "", node, problem.code), f"{name} is broken: {problem.cause}"
-            patience_s = math.inf if cluster.is_drained(node) else FAULT_S
+            patience_s = math.inf if is_under_maintenance(here, node) else FAULT_S
             yield Alert(subject, title, f"On that host, {problem.fix}.", f"Run on {name}: gary doctor", patience_s)
 
 

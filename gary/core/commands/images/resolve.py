@@ -39,7 +39,7 @@ from gary.core.host.capabilities import Capabilities
 from gary.errors import ErrorCode
 from gary.formats import PINS
 from gary.identity import service_of
-from gary.spec import Origin, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
+from gary.spec import Origin, Partition, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
 from gary.spec.pinning import former_pin
 from gary.spec.readers import list_of, map_of, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials
@@ -96,6 +96,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         found = {name: volumes for name, volumes in answer.get("volumes", {}).items() if volumes is not None}
         if warnings := uncovered_data_warnings(state, spec, resolution.declared | found):
             answer["warnings"] = warnings
+    if any(each.replicate and each.partition is not Partition.HOLD for each in state.services.values()):
+        answer["has_failover"] = True
     return answer | ({"kept": True} if can_pin and given.get("kept") else {})
 
 

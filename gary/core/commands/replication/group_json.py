@@ -8,6 +8,7 @@ from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
+from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replication.update_advice import update_advice
 from gary.core.commands.replies.status_json import with_last_known_names
@@ -96,7 +97,16 @@ class GroupJson:
 
     def _waiting_json(self, survey: Survey, code: str, reason: str) -> Json:
         is_in_doubt = survey.may_home_serve or self._may_run_elsewhere(survey)
-        return {"code": code, "reason": reason, "needs_operator": code not in _NO_PROMOTION, "is_in_doubt": is_in_doubt}
+        return {
+            "code": code,
+            "reason": reason,
+            "needs_operator": code not in _NO_PROMOTION,
+            "is_in_doubt": is_in_doubt,
+            "needs_force": self._needs_force(survey, code),
+        }
+
+    def _needs_force(self, survey: Survey, code: str) -> bool:
+        return code not in ("", *_NO_PROMOTION) and needs_force(self._node, self._state, survey)
 
     def _may_run_elsewhere(self, survey: Survey) -> bool:
         """Whether an unreachable host could be serving. A lease needs half of the voters, and a takeover more."""
@@ -129,6 +139,7 @@ class GroupJson:
             shortfalls=() if errors or has_ended else (*self._problems(survey, data_home), *voters),
             is_in_doubt=self._may_run_elsewhere(survey),
             may_home_serve=survey.is_active and survey.may_home_serve,
+            needs_force=self._needs_force(survey, code),
         )
 
     def _copy(self, survey: Survey, node: NodeId) -> Json:

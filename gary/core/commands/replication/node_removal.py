@@ -11,6 +11,7 @@ from gary.core.commands.preconditions import may_view
 from gary.core.replication.prediction import Obstacle, fate_of, planned_obstacle, recorded_group
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 from gary.spec import Partition
 
@@ -56,7 +57,7 @@ class GroupWithout:
         if self.lacks_copy:
             return f"{self.outage}; bring back a host that has one, or restore a backup"
         if self.outage:
-            return f"{self.outage}; to start it, run: {shell_command('gary promote {} --force', self.name)}"
+            return f"{self.outage}; {promotion_hint(self.name, needs_force=True)}"
         if self.lacks_third_node:
             return f"{self.name} cannot fail over until the cluster has three nodes that are up and not drained"
         return ""
@@ -91,8 +92,7 @@ def check_may_leave(here: CommandedNode, *, abandons_data: bool) -> None:
         if not (group.lacks_copy or group.lacks_majority):
             continue
         if not (group.has_home or group.is_home):
-            promote = shell_command("gary promote {} --force", group.name)
-            hint = f"bring back its home; if that is lost, run: {promote}"
+            hint = f"bring back its home; or, {promotion_hint(group.name, needs_force=True)}"
         elif lost := [
             name for name in group.absent_voters if name in map(here.cluster.display_name, here.cluster.away())
         ]:

@@ -5,8 +5,6 @@ Any member plans a promotion, and forwards it to the node that is to become the 
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -15,7 +13,7 @@ from gary.core.commands.peers import REPLY_WAIT_S, forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import PROMOTION, operation_id, own_report
-from gary.core.commands.replication.promotion_plan import PromotionPlan, plan_promotion
+from gary.core.commands.replication.promotion_plan import PromotionPlan, plan_on
 from gary.core.commands.replication.survey import (
     STATUS_HINT,
     Survey,
@@ -24,7 +22,6 @@ from gary.core.commands.replication.survey import (
     local_group,
     survey_held,
 )
-from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.placement import refusal, requirement
@@ -70,7 +67,6 @@ def _plan(
     if home in cluster.alive and home not in survey.reports and not is_forced:
         message = f"cannot promote {survey.name}: {json.names(home)} seems to be up, but has not answered"
         raise CommandError(ErrorCode.TIMEOUT, message, "try again in a few seconds")
-    grades = {node: survey.fitness(here, deployment.state, node).grade for node in survey.reports}
     to = ""
     if command["to"]:
         to = find_node(command["to"], {node: json.names(node) for node in (*cluster.alive, *cluster.away())})
@@ -78,12 +74,7 @@ def _plan(
             hosts = listed([json.names(node) for node, _ in survey.copies()]) or "none"
             message = f"cannot promote {survey.name} on {json.names(to)}: {reason}"
             raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
-    left = cluster.left - cluster.expelled
-    plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=json.names)
-    if plan.target != home and (uncopied := data_left_behind(deployment.state, survey.slots)):
-        loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
-        return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
-    return plan
+    return plan_on(here, deployment.state, survey, to, is_forced=is_forced, names=json.names)
 
 
 def _refusal(here: CommandedNode, deployment: Deployment, survey: Survey, node: NodeId) -> str:

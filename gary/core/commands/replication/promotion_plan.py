@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
+from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Grade
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -26,6 +29,27 @@ class PromotionPlan:
     snapshot: ListedSnapshot | None
     is_forced: bool
     risk: str
+
+
+def plan_on(
+    here: CommandedNode, state: State, survey: Survey, to: NodeId, *, is_forced: bool, names: Callable[[NodeId], str]
+) -> PromotionPlan:
+    """Call ``plan_promotion`` with what this node knows, and add the risk for data that has no copy."""
+    grades = {node: survey.fitness(here, state, node).grade for node in survey.reports}
+    left = here.cluster.left - here.cluster.expelled
+    plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=names)
+    if plan.target != survey.record.home and (uncopied := data_left_behind(state, survey.slots)):
+        loss = f"{uncopied}, so it may be EMPTY on {names(plan.target)}"
+        return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
+    return plan
+
+
+def needs_force(here: CommandedNode, state: State, survey: Survey) -> bool:
+    """Whether ``gary promote`` would start the group only with ``--force``."""
+    try:
+        return bool(plan_on(here, state, survey, "", is_forced=False, names=str).risk)
+    except CommandError:
+        return False  # ``--force`` does not help either, and the command says why.
 
 
 def plan_promotion(

@@ -15,6 +15,7 @@ from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import RESTORE, ListedSnapshot, operation_id
+from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import (
     STATUS_HINT,
     Survey,
@@ -31,6 +32,7 @@ from gary.core.io.snapshot_requests import DeleteSnapshots
 from gary.core.replication.store.history import is_in_lineage, kept_snapshots
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -63,9 +65,11 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
     survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
     home, hosts = survey.record.home, _hosts_of(deployment, [survey], id)[1]
     if survey.home is None:
-        promote = shell_command("gary promote {}/{}", deployment.name, survey.name)
+        promote = promotion_hint(
+            f"{deployment.name}/{survey.name}", needs_force=needs_force(here, deployment.state, survey)
+        )
         message = f"cannot restore {survey.name}: its home {json.names(home)} is unreachable"
-        hint = "try again" if survey.may_home_serve else f"if that host is lost, first run: {promote}"
+        hint = "try again" if survey.may_home_serve else f"it needs a home, so bring that host back; or, {promote}"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     source = home if home in hosts else next(iter(hosts))
     snapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}

@@ -27,7 +27,7 @@ class GroupHealth:
     - ``failure``: why ``home`` does not serve the data. ``waiting``: why it needs ``gary promote``.
     - ``is_in_doubt``: an unreachable host may be serving. ``may_home_serve``: there is a sign that the home does.
     - ``import_errors``: why each node of ``awaiting_import`` cannot begin to replicate the data.
-    - ``has_copies``: a promotion has something to start from.
+    - ``has_copies``: a promotion has something to start from. ``needs_force``: it is refused without ``--force``.
     - ``late`` and ``unreachable``: holders. ``unplaced``: see ``LateCopies``.
     - ``shortfalls``: why the group is less safe than its spec asks for.
     """
@@ -46,6 +46,7 @@ class GroupHealth:
     shortfalls: tuple[str, ...] = ()
     is_in_doubt: bool = False
     may_home_serve: bool = False
+    needs_force: bool = False
 
 
 def awaiting_import(state: State, group: str) -> list[NodeId]:

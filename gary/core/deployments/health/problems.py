@@ -34,6 +34,7 @@ from gary.core.host.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
 from gary.problem_codes import ProblemCode, kind_of
+from gary.promotion_hints import promotion_hint
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
 from gary.spec import Service
@@ -375,12 +376,9 @@ def of_group(state: State, group: GroupHealth, names: Naming) -> Iterator[Proble
         code = ProblemCode.DATA_DAMAGED if is_live else ProblemCode.COPY_DAMAGED
         yield Problem(node, code, cause, fix, f"the data of {name} on {names(node)} is damaged")
     if group.waiting:  # The copies cannot catch up before the group has a home again.
-        promote = shell_command("gary promote {}", name)
-        title, fix = f"{name} is not running", "bring the hosts back online, or start from the newest copy with:"
-        if group.is_in_doubt:
-            title = f"{name} is not running on any reachable host"
-            fix = "bring the hosts back online; only if they are switched off, start from the newest copy with:"
-        yield Problem("", ProblemCode.PROMOTION_NEEDED, group.waiting, f"{fix} {promote}", title)
+        title = f"{name} is not running{' on any reachable host' if group.is_in_doubt else ''}"
+        fix = f"bring the hosts back online; or, {promotion_hint(name, needs_force=group.needs_force)}"
+        yield Problem("", ProblemCode.PROMOTION_NEEDED, group.waiting, fix, title)
     else:
         yield from _of_copies(state, group, name, names)
 
