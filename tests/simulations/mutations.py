@@ -710,7 +710,7 @@ MUTATIONS = (
         check="addresses",
         bug="a holder that was replaced keeps the address",
         file="gary/core/floating/holder.py",
-        old="if self._is_replaced(state, view) or (is_contested and may_be_replaced):",
+        old="if is_outdated or self._is_replaced(state, view) or (is_contested and may_be_replaced):",
         new="if False:",
         scenario="address-holder-lost",
     ),
