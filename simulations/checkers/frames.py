@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from crdt import MessageLimits
 from crdt.messages import Push, decode_message
@@ -19,8 +20,13 @@ _PAYLOADS = tuple(encode_message(Payload(bytes(size)))[:3] for size in _SIZES)
 """The encoded prefix of a payload message, for each size class."""
 
 
-def messages(frame: bytes) -> Iterator[Message]:
-    """Yield the agent-to-agent messages in a gossip frame, skipping malformed ones."""
+@lru_cache(1)  # Several checkers read each frame in turn.
+def messages(frame: bytes) -> tuple[Message, ...]:
+    """Return the agent-to-agent messages in a gossip frame, skipping malformed ones."""
+    return tuple(_decoded(frame))
+
+
+def _decoded(frame: bytes) -> Iterator[Message]:
     # After a partition, most large frames only compare member lists, and decoding those is slow.
     if not any(start in frame for start in _PAYLOADS):
         return

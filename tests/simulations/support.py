@@ -53,11 +53,11 @@ class Safely:
         disk_log = DiskRecords()
         self._checkers = (disk_log, *safety(disk_log, canaries))
         self.watches = tuple({kind: None for checker in self._checkers for kind in checker.watches})
+        self._watching = {kind: [each for each in self._checkers if kind in each.watches] for kind in self.watches}
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        for checker in self._checkers:
-            if type(effect) in checker.watches:
-                checker.performs(cluster, host, effect)
+        for checker in self._watching.get(type(effect), ()):
+            checker.performs(cluster, host, effect)
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         for checker in self._checkers:
