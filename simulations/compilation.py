@@ -1,7 +1,7 @@
 """Compile the simulator's most frequently executed modules with mypyc, for ``gary simulate --compiled``.
 
 Plain Python is the default. The compiled build is cached for each state of the sources, produces the same traces, and
-is about 1.5 times as fast. It needs a C compiler and mypy, which the ``compiled`` extra installs.
+is up to 1.5 times as fast. It needs a C compiler and mypy, which the ``compiled`` extra installs.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def compiled(cache: Path) -> Path:
     target = cache / f"compiled-{_digest(source)}"
     if target.exists():
         return target
-    print_stderr("compiling the simulator; this takes about a minute and is cached")
+    print_stderr("compiling the simulator; this takes a few minutes and is cached")
     building = cache / f"building-{os.getpid()}"
     try:
         building.mkdir(parents=True)
