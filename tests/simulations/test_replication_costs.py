@@ -49,6 +49,7 @@ def test_a_deploy_whose_copies_are_made_gives_no_warning(it: Console) -> None:
     assert warnings_after_deploy(it, Replicated(3)) == []
 
 
+@pytest.mark.long
 def test_status_and_a_metric_show_the_daily_writes_and_doctor_names_a_slow_disk(it: Console, monkeypatch) -> None:
     listing = SnapshotStores._listing
 

@@ -88,6 +88,7 @@ def test_a_default_may_have_braces_and_a_line_two_variables(tmp_path: Path) -> N
     assert_same_as_compose(tmp_path, {"a.yaml": f"services: {{web: {{{PATHS}}}}}", "vars": lines}, "a.yaml")
 
 
+@pytest.mark.long
 @settings(
     max_examples=10, derandomize=True, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck)
 )
