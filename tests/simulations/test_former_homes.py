@@ -49,3 +49,20 @@ def test_a_former_home_that_takes_over_again_counts_all_writes_of_its_successor_
     (entry,) = group_on(old).local.state.group_entries.values()
     _, _, lost_s, if_down_s = entry.takeover
     assert served_s <= if_down_s <= lost_s < served_s + 60
+
+
+def test_promoting_a_former_home_counts_all_writes_of_its_successor_as_lost():
+    world, old = with_copies(3, Partition.HOLD, replace(OFTEN, copies=1))
+    cluster = world.cluster
+    (new,) = (host for host in world.holders() if host is not old)
+    (witness,) = (host for host in cluster.hosts if host not in (old, new))
+    witness.lacks_btrfs = True
+    cluster.cut(old)
+    group_on(new).candidacy.promote(is_forced=True)
+    cluster.run(40.0)
+    cluster.kill(new)
+    cluster.heal()
+    cluster.run(20.0)
+
+    plan = cluster.answer(old, "promote", {"app": "shop", "slot": "web/1", "force": True, "dry_run": True})
+    assert 60 <= plan["copy"]["current_age_s"] < 90

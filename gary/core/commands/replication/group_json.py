@@ -21,6 +21,7 @@ from gary.core.deployments.health.group_health import Damage, GroupHealth, await
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
+from gary.core.replication.holder.lost_writes import replaced_at_s
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -43,8 +44,11 @@ class GroupJson:
 
     def age_s(self, survey: Survey, snapshot: ListedSnapshot) -> int:
         """Return for how long a copy may have been missing writes, going by the member that knows best."""
-        same = (s for report in survey.reports.values() for s in report.snapshots if s.position == snapshot.position)
-        return max(0, round(self._now_s - max([snapshot.taken_s, *(each.current_s for each in same)])))
+        known = [snapshot, *(each for report in survey.reports.values() for each in report.snapshots)]
+        current_s = max(snapshot.taken_s, *(each.current_s for each in known if each.position == snapshot.position))
+        entry, taken_s = self._state.group_entries.get(survey.id), {each.position: each.taken_s for each in known}
+        replaced_s = replaced_at_s(survey.record, entry, taken_s, snapshot.position)
+        return max(0, round(self._now_s - min(current_s, replaced_s)))
 
     def groups(self, surveys: Sequence[Survey]) -> list[Json]:
         """Return a row for each group. A former one is listed only while it has data."""

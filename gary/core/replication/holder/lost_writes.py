@@ -3,32 +3,35 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
-from gary.core.failover.protocol import LEASE_S, RENEW_S, WAIT_S, Position
-from gary.core.failover.records import Takeover
+from gary.core.failover.protocol import LEASE_S, RENEW_S, WAIT_S, Position, Record
+from gary.core.failover.records import GroupEntry, Takeover
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage
 
 
 def missed_s(group: Participant, base: Position) -> float:
     """Return for how long the snapshot at ``base`` may have been missing writes."""
-    age_s = group.store.age_s(base)
-    if base.term >= group.record.term:
-        return age_s
-    # A former home may have served on during a partition, but has none of its successors' writes.
-    return max(age_s, group.here.clock.wall_s() - _replaced_at_s(group, base))
+    taken_s = {each.position: each.taken_s for each in group.store.snapshots}
+    replaced_s = replaced_at_s(group.record, group.state.group_entries.get(group.id), taken_s, base)
+    return max(group.store.age_s(base), group.here.clock.wall_s() - replaced_s)
 
 
-def _replaced_at_s(group: Participant, base: Position) -> float:
-    """Return the earliest Unix time at which a later home than that of ``base`` may have begun."""
-    record, entry = group.record, group.state.group_entries.get(group.id)
+def replaced_at_s(record: Record, entry: GroupEntry | None, taken_s: Mapping[Position, float], base: Position) -> float:
+    """Return the earliest Unix time at which a later home than that of ``base`` may have begun, or infinity.
+
+    A former home may have served on during a partition, but has none of its successors' writes.
+    ``taken_s``: the times of the known snapshots, including ``base``.
+    """
+    if base.term >= record.term:
+        return math.inf
     takeover = entry.takeover if entry and entry.record.term == record.term else None
     is_next = all(each.term.candidate == record.home for each in record.ancestors if each.term > base.term)
     if takeover and is_next and takeover.former_home == base.term.candidate:
         return takeover.at_s
     # A promotion records no time. No home has begun before a snapshot from which its data descends.
-    inherited = [each for each in group.store.snapshots if is_in_lineage(record, each.position)]
-    return (inherited[-1] if inherited else group.store.snapshots[0]).taken_s
+    return taken_s[max((each for each in taken_s if is_in_lineage(record, each)), default=min(taken_s))]
 
 
 def takeover_from(group: Participant, base: Position, *, has_waited: bool) -> Takeover:
