@@ -79,6 +79,7 @@ def damaged_snapshots(chance: random.Random) -> Iterator[object]:
         (damaged_snapshots, "2c26fa5485a2f57a"),
     ],
 )
+@pytest.mark.long
 def test_the_installed_automerge_gives_the_results_of_1_0_0rc1(run: Run, digest: str) -> None:
     results = [list(run(random.Random(seed))) for seed in range(20)]
     assert hashlib.sha256(repr(results).encode()).hexdigest()[:16] == digest

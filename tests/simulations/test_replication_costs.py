@@ -45,6 +45,7 @@ def test_a_deploy_warns_about_a_host_that_has_no_room_for_its_copy(it: Console, 
     assert [row["code"] for row in it.json("status shop")["other_problems"]] == ["replication_incomplete"]
 
 
+@pytest.mark.long
 def test_a_deploy_whose_copies_are_made_gives_no_warning(it: Console) -> None:
     assert warnings_after_deploy(it, Replicated(3)) == []
 

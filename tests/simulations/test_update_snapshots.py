@@ -231,6 +231,7 @@ def test_doctor_names_each_host_whose_snapshots_do_not_keep_the_order_of_writes(
 
 
 @pytest.mark.parametrize("has_failed_over", [False, True])
+@pytest.mark.long
 def test_an_update_that_was_healthy_is_suspected_only_on_the_same_host(it: Updates, has_failed_over: bool) -> None:
     it.start()
     it.deploy(version("next"))

@@ -217,6 +217,7 @@ print(served["key"], end="")
     assert (old_agent(text=True), host.names()) == (identity, [])
 
 
+@pytest.mark.long
 def test_a_server_that_hangs_is_replaced_and_its_successor_gets_the_last_listing(host, monkeypatch):
     identity = host.serve(listing(web("1")))
     os.kill(host.server_pid(), signal.SIGSTOP)

@@ -12,6 +12,8 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 REPOSITORY = Path(__file__).parents[3]
 UNUSED_COMMANDS = (
     *("backups", "container_streams", "doctor", "drain", "events", "history", "join", "leave", "logs", "moves"),
@@ -48,6 +50,7 @@ asyncio.run(main())
     return json.loads(ended.stdout)
 
 
+@pytest.mark.long
 def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
     loaded = _result_with_agent("""
         await slot_after(agent, program("import signal; signal.pause()"), lambda slot: slot["state"] == "healthy")

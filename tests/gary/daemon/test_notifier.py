@@ -30,6 +30,7 @@ def check(url: str, *, is_heartbeat: bool = False) -> str:
 
 
 @pytest.mark.parametrize("url", [*WEB, MAIL])
+@pytest.mark.long
 def test_a_message_arrives_as_plain_text_and_a_refusal_gives_only_its_status(url: str) -> None:
     with mail_server() if url == MAIL else webhook() as inbox:
         assert send(url, inbox.port) == ""
