@@ -82,10 +82,15 @@ def former_python(candidates: Sequence[str] = PYTHONS) -> str:
     raise ReleaseError("cannot install former versions of Gary: put python3.11 or python3.12, with venv, on PATH")
 
 
-def _install(commit: str, directory: Path) -> None:
+def check_out(commit: str, directory: Path) -> None:
+    """Write the files of ``commit`` to ``directory``. Raises ``ReleaseError``."""
     tree = _run(["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit])
     with tarfile.open(fileobj=io.BytesIO(tree)) as archive:
         extract_all(archive, directory)
+
+
+def _install(commit: str, directory: Path) -> None:
+    check_out(commit, directory)
     versions = directory / "build" / "versions.txt"
     versions.parent.mkdir()
     pinned = re.findall(r"^[a-z0-9][a-z0-9._-]*==[^\\\n]+", (directory / "requirements.lock").read_text(), re.MULTILINE)

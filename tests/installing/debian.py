@@ -16,9 +16,10 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from simulations.releases.archive import read
 from tests.engines.debian_packages import debian_mirror
 from tests.engines.namespaces import workspace
-from tests.engines.releases import REPOSITORY, once, released
+from tests.engines.releases import REPOSITORY, check_out, once
 
 HOST_SUITE = "bookworm"
 BASES = REPOSITORY / "build" / "debian"
@@ -35,6 +36,10 @@ MASKED = (
 )
 """The units that would act on the machine's kernel or devices, which a booted system shares."""
 
+_SOURCES = (
+    *("crdt", "gary", "gossip", "simulations", "tests/installing/debian.py"),
+    *("LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock"),
+)
 _SERVER = "systemd-sysv dbus libpam-systemd ifupdown procps openssh-server wireguard-go"
 """What a new server has. wireguard-go replaces the module of Debian's kernel, which this machine's kernel may lack."""
 _SETTINGS = {
@@ -78,6 +83,24 @@ def write_files(root: Path, files: Mapping[str, str], mode: int = 0o644) -> None
         (root / name).chmod(mode)
 
 
+def cached_system(suite: str) -> Path:
+    """Return a system from ``create_system``, which must not be changed. It is cached until its sources change."""
+    listed = run("git", "-C", REPOSITORY, "ls-files", "-z", "--cached", "--others", "--exclude-standard", *_SOURCES)
+    digest = hashlib.sha256()
+    for name in sorted(listed.split("\0")):
+        if (path := REPOSITORY / name).is_file():
+            digest.update(f"{name}\0{path.stat().st_mode}\0".encode() + path.read_bytes())
+    cache = BASES / f"system-{suite}" / digest.hexdigest()[:12]
+
+    def create() -> None:
+        for outdated in set(filter(Path.is_dir, cache.parent.iterdir())) - {cache}:
+            shutil.rmtree(outdated)
+        create_system(cache / "root", suite)
+
+    once(cache, create)
+    return cache / "root"
+
+
 def create_system(root: Path, suite: str, more_packages: str = "") -> None:
     """Create a bare system with this checkout's package in /root. Its caches let apt and pip work without a network."""
     builder = root.with_name("builder")
@@ -88,9 +111,21 @@ def create_system(root: Path, suite: str, more_packages: str = "") -> None:
         shutil.copy(package.result(), root / "root")
     shutil.move(builder / "wheels", root / "srv")
     _run_in(root, "cd", f"apt-get install --yes --download-only python3-venv sudo {more_packages} ./gary_*.deb")
+    _list_only_present_packages(root)
     write_files(root, _OFFLINE)
     (root / "usr/sbin/policy-rc.d").unlink()
     (root / "etc/resolv.conf").write_text("")
+
+
+def _list_only_present_packages(root: Path) -> None:
+    """Remove what cannot be installed offline from apt's lists. Reading all of Debian takes seconds in each call."""
+    present = set(re.findall(r"^Package: (.+)", (root / "var/lib/dpkg/status").read_text(), re.MULTILINE))
+    present |= {file.name.partition("_")[0] for file in root.glob("var/cache/apt/archives/*.deb")}
+    for index in root.glob("var/lib/apt/lists/*_Packages"):
+        entries = index.read_text().strip().split("\n\n")
+        index.write_text("".join(f"{entry}\n\n" for entry in entries if entry.split(maxsplit=2)[1] in present))
+    for cache in root.glob("var/cache/apt/*.bin"):
+        cache.unlink()
 
 
 def _run_in(root: Path, *commands: str) -> None:
@@ -125,7 +160,8 @@ def _make_package(directory: Path, suite: str, source: Path) -> Path:
     """Build the package on its own Debian release, as docs/operating/installing.md describes."""
     if suite == HOST_SUITE:
         run("make", "-C", source, "package", "PYTHON=/usr/bin/python3", f"DIST={directory}")
-        run("sh", "-ec", _DOWNLOAD_WHEELS.format(directory, source))
+        if source == REPOSITORY:  # Hosts build only this checkout's package.
+            run("sh", "-ec", _DOWNLOAD_WHEELS.format(directory, source))
     else:
         _copy_base(suite, directory)
         _make_package_in(directory, source)
@@ -161,7 +197,8 @@ def released_package(version: str, system: Path) -> Path:
 
     def build() -> None:
         with workspace() as directory:
-            shutil.copy(_make_package(directory / "builder", suite, released(version).directory), cache)
+            check_out(read(version)[0], directory / "source")
+            shutil.copy(_make_package(directory / "builder", suite, directory / "source"), cache)
 
     once(cache, build)
     (package,) = cache.glob("*.deb")
