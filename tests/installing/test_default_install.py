@@ -15,7 +15,7 @@ import yaml
 from gary import __version__
 from simulations.releases.archive import releases
 from tests.engines.bank import IMAGE, POSTGRESQL, Session
-from tests.engines.clients import asking, web_page
+from tests.engines.clients import PAUSE_S, asking, web_page
 from tests.engines.engines import image_archive
 from tests.engines.hosts import in_parallel
 from tests.engines.namespaces import address
@@ -30,6 +30,8 @@ from tests.installing.laptop import laptop_for
 pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
 
 NOTICED_S = 30.0
+ROWS_PER_CONNECTION = 20
+"""Each connection starts two processes, which costs far more than a row."""
 INSTALL = "apt install --no-install-recommends ./gary_*.deb"
 DATABASE = POSTGRESQL.service("data:/data")
 MIGRATION = {
@@ -80,11 +82,20 @@ class Shop:
         return set(map(int, self.query("SELECT id FROM orders;")[2]))
 
     def under_load(self):
-        def insert():
-            if answer := self._try(f"INSERT INTO orders VALUES ({(id := next(self._ids))});"):
-                self.commits.append((id, time.monotonic(), answer[1]))
+        return asking(self._client, "orders", self._insert)
 
-        return asking(self._client, "orders", insert)
+    def _insert(self):
+        """Insert some rows on a new connection. An ID is missing from ``commits`` if that fails."""
+        id = next(self._ids)
+        for host in (host for host in self.hosts if host.is_on):
+            with contextlib.suppress(OSError), contextlib.closing(Session(host, POSTGRESQL, 10.0)) as shell:
+                while True:
+                    shell.execute(f"INSERT INTO orders VALUES ({id});")
+                    self.commits.append((id, time.monotonic(), shell.run))
+                    if id % ROWS_PER_CONNECTION == 0:
+                        return
+                    id = next(self._ids)
+                    time.sleep(PAUSE_S)
 
     def wait_for_commits(self):
         count = len(self.commits)
