@@ -22,8 +22,11 @@ PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
 ON_ENGINES := engine
 ENGINE_TESTS :=
+BOOTED_TESTS := tests/installing
+BOOTED_WORKERS := 2
+DEFAULT_INSTALL := tests/installing/test_default_install.py
 # The tests of one file share their hosts.
-BOOTED = tests/installing --numprocesses 2 --dist loadfile $(ARGS)
+BOOTED = $(BOOTED_TESTS) --numprocesses $(BOOTED_WORKERS) --dist loadfile $(ARGS)
 SOAK := $(addprefix soak-,properties simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
@@ -38,7 +41,7 @@ QUICK_TESTS = -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) 
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test changed quick check check-foreground check-background release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-quick check-caches check-hosts-1 check-hosts-2 release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -72,20 +75,37 @@ check $(SOAK): export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
 check $(SOAK): export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
 check $(SOAK): $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS)
 
+# The bytecode comes first, so that no import writes to the sources while check-caches copies them.
 check: ## Run everything that CI runs; needs root and the packages that .ci/run installs
+	@$(BIN)/python -m compileall -q -j 0 crdt gossip gary simulations
 	@$(MAKE) --jobs=2 check-foreground check-background
 
 check-foreground:
-	@$(MAKE) lint
-	@$(MAKE) test
+	@$(MAKE) --jobs=2 check-quick check-caches
 	@$(MAKE) long
 	@$(MAKE) engines
-	@$(MAKE) booted
-	@$(MAKE) --jobs=2 --output-sync short-chaos engines DOCKER=installed ON_ENGINES=old_docker
+	@$(MAKE) --jobs=2 --output-sync check-hosts-1 check-hosts-2
+
+check-quick:
+	@$(MAKE) lint
+	@$(MAKE) test
+
+check-caches:
+	$(BIN)/python -m tests.prepare
+
+# These two take about equally long. The tests on Podman do not depend on the version of Docker.
+check-hosts-1:
+	@$(MAKE) booted BOOTED_TESTS=$(DEFAULT_INSTALL) BOOTED_WORKERS=1
+	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker ENGINE_TESTS="-k 'not [podman]'"
+
+check-hosts-2:
+	@$(MAKE) booted BOOTED_TESTS="tests/installing --ignore $(DEFAULT_INSTALL)" BOOTED_WORKERS=1
+	@$(MAKE) short-chaos
 
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
+# They get almost no CPU for minutes at a time, so their time limit is longer.
 check-background:
-	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
+	@output=$$(PYTEST_TIMEOUT=2400 .ci/idle $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
 lint: $(STAMP) ## Check formatting, lint rules and types
 	$(BIN)/ruff format --check .
