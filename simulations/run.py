@@ -280,7 +280,7 @@ class Run:
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.
 
-        If a copy of the data is left, run ``gary promote --force`` instead, once replication is on again.
+        If a copy of the data is left, run ``gary promote --force`` instead, after trying to turn replication on again.
         """
         now = self.cluster.clock.now
         waiting = {(store.application, store.name): has_copy for store, has_copy in waiting_groups(self.cluster)}
@@ -293,7 +293,7 @@ class Run:
                 last = self.orders.of(app)[-1]
                 if has_copy and spec is not None and is_off and not (last.operation == "deploy" and last.error):
                     self._deploy(with_replication(as_written(spec), "hold"))
-                elif has_copy and not is_off:
+                elif has_copy:
                     self.orders.give(host, "promote", app, {**named, "force": True})
                 else:
                     self.orders.give(host, "release", app, named)

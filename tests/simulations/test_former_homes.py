@@ -66,3 +66,15 @@ def test_promoting_a_former_home_counts_all_writes_of_its_successor_as_lost():
 
     plan = cluster.answer(old, "promote", {"app": "shop", "slot": "web/1", "force": True, "dry_run": True})
     assert 60 <= plan["copy"]["current_age_s"] < 90
+
+
+def test_a_copy_can_be_promoted_if_replication_was_turned_off_after_the_loss_of_the_home():
+    world, old = with_copies(3, Partition.HOLD)
+    cluster = world.cluster
+    cluster.kill(old)
+    cluster.run(15.0)
+    new = cluster.live()[0]
+    assert cluster.deploy(new, database(Partition.HOLD, None)).error is None
+    cluster.answer(new, "promote", {"app": "shop", "slot": "web/1", "force": True, "to": new.name})
+    cluster.run(15.0)
+    assert [run.host for run in new.data.contents["shop_data"]] == [old.name, new.name]

@@ -164,9 +164,9 @@ def active_survey(surveys: Sequence[Survey], application: str, name: str) -> Sur
 
 
 def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey | None:
-    """Return a group that an edit is ending, if it has data of the replicated ``SERVICE`` or ``SERVICE/INDEX``."""
+    """Return a group that an edit is ending, if it has data of ``SERVICE`` or ``SERVICE/INDEX``."""
     service, index = state.service(name), name.partition("/")[2]
-    if service is None or service.replicate is None or (service.replicas > 1 and not index):
+    if service is None or (service.replicas > 1 and not index):
         return None
     ending = (
         each for each in surveys if each.spec is None and each.is_active and index_of(each.name) == (index or "1")
