@@ -280,6 +280,17 @@ def test_a_new_home_on_which_the_service_does_not_start_passes_it_on() -> None:
     world.until_served(1.0, but=second)
 
 
+def test_a_home_whose_agent_has_never_seen_the_service_healthy_passes_it_on_too() -> None:
+    world = World()
+    world.home.engine.lose_image("img")
+    world.home.engine.lose_power(world.cluster.clock.now)
+    world.home.engine.vanish(world.home.engine.present(world.cluster.clock.now)[0].id)
+    world.cluster.run(2.0)
+    world.cluster.kill(world.home, with_host=False)
+    world.cluster.start(world.home)
+    world.until_served(90.0, but=world.home)
+
+
 def test_a_broken_application_does_not_travel() -> None:
     world = World()
     world.crash(world.cluster.live, 60)

@@ -51,10 +51,14 @@ class StartFailures:
         self._seen = state
         promises = [promise for slot in group.slots if (promise := state.promise(group.record.home, slot))]
         for promise in promises:
+            has_crashed = promise.reason_code in _PROGRAM_FAILURES
             if promise.state is PromiseState.HEALTHY:
                 self._healthy[promise.slot] = self._version(promise), promise.node
-            elif promise.reason_code in _PROGRAM_FAILURES and promise.node in self._healthy.get(promise.slot, ()):
+            elif has_crashed and promise.node in self._healthy.get(promise.slot, ()):
                 del self._healthy[promise.slot]
+            elif promise.once_healthy and promise.node == group.here.node and not has_crashed:
+                # This agent may have started since. It counts as healthy here, so that a crash moves nothing.
+                self._healthy.setdefault(promise.slot, (self._version(promise), promise.node))
         if promises and all(promise.state is PromiseState.HEALTHY for promise in promises):
             self._blamed_until = min(self._blamed_until, group.now + REMEMBERED_S)
         if not group.voter.is_home:
