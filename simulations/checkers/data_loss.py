@@ -69,6 +69,8 @@ class DataLoss(Checker):
       home, or ``gary leave --abandon-data`` on that host. A host that has not learned of this may continue with its
       data.
     - The deployment was removed, so that only the home node knew of the data, and that node then left or was expelled.
+    - ``gary promote --force`` has let the slot run there, and this is its first start since replication ended. The old
+      home may have ended it too, on its side of a partition.
     - A reader starts where an operator has moved a writing slot, before the writer does.
     - The host could not know of the home: no reachable host has ever recorded it, or their disks have lost the record.
       Both sides of a partition may thus start a new slot, and one side continues afterwards. Only knowledge at the time
@@ -91,6 +93,7 @@ class DataLoss(Checker):
         self._orders = orders
         self._homes: dict[tuple[DeploymentId, Slot, str], Home] = {}
         self._ids: set[DeploymentId] = set()
+        self._forced: set[tuple[Slot, Place]] = set()
         self._writers: dict[Place, set[str]] = {}
         self._known_at_request: dict[tuple[str, str], set[tuple[Slot, Place]]] = {}
         """For each start request, by host and container name: the data locations that the host could know of then."""
@@ -118,10 +121,13 @@ class DataLoss(Checker):
             place = Place(host.name, host.machine, name)
             if request.replicated is not None:
                 self._homes.pop((request.labels.deployment, request.labels.slot, name), None)
+                if any(_forces(order, host, request) for order in self._orders.given):
+                    self._forced.add((request.labels.slot, place))
             elif mount.read_only:
                 self._check_reader(host, request, place)
             elif request.service.partition is Partition.HOLD:
                 self._check_writer(host, request, place)
+                self._forced.discard((request.labels.slot, place))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         """Record which data locations the host's disk now knows of, since its peers can learn them from it."""
@@ -141,7 +147,7 @@ class DataLoss(Checker):
         elif home.place == place:
             home.node, home.started_s = node, now
             return
-        elif _has_copy(host, slot, home) or self._is_given_up(host, id, home):
+        elif _has_copy(host, slot, home) or self._is_given_up(host, id, home) or (slot, place) in self._forced:
             former = home.former | {home.place}
             used |= {o for o in self._giving_up(host, id, home) if o.arguments.get("to") in (None, host.name)}
         elif place in home.former and not _mentions(host, id, slot, home.node):
@@ -303,6 +309,11 @@ def _gives_up(order: IssuedCommand, home: Home, sharing: set[Slot]) -> bool:
         return order.app == home.app and order.arguments["slot"] in sharing
     # This holds even if leaving failed, because the node gives up its data first.
     return order.operation == "leave" and order.host == home.place.host and bool(order.arguments.get("abandon_data"))
+
+
+def _forces(order: IssuedCommand, host: Host, request: StartRequest) -> bool:
+    is_forced = (order.operation, order.app, order.arguments.get("force")) == ("promote", request.application, True)
+    return is_forced and order.reply.get("to") == host.name and request.labels.slot in order.reply["slots"]
 
 
 def _mentions(host: Host, id: DeploymentId, slot: Slot, node: NodeId) -> bool:

@@ -39,6 +39,8 @@ class DrainedNodes(Checker):
 
     A new promise is allowed only for a container that already runs on the host, or for replicated data of which it
     has a copy. A stateful slot may be handed over only after an operator has released it.
+
+    A promise from before the drain is not new if an outdated peer sends it back after the node has dropped it.
     """
 
     name = "drain"
@@ -49,6 +51,7 @@ class DrainedNodes(Checker):
         super().__init__()
         self._lives: dict[str, int] = {}
         self._drains: dict[str, _Drain] = {}
+        self._earlier: set[_Key] = set()
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         is_announced = isinstance(effect, Notify) and effect.event.kind == "drain"
@@ -58,7 +61,8 @@ class DrainedNodes(Checker):
             if _must_drain(host):
                 own = list(_own_promises(host))
                 stateful = {key for key, state, promise in own if _runs_alone_with_data(state, promise)}
-                self._drains[host.name] = _Drain({key for key, _, _ in own}, stateful)
+                self._earlier.update(key for key, _, _ in own)
+                self._drains[host.name] = _Drain(set(self._earlier), stateful)
         elif isinstance(effect, Persist) and host.name in self._drains:
             self._check(cluster, host, self._drains[host.name])
 

@@ -122,7 +122,8 @@ class Successions:
         )
         orders = self._permissions.use(writer, before)
         is_allowed = is_unrelated or any(map(accepts_loss, orders))
-        if lost_s and (is_unrelated or Partition.HEAL in modes or any(map(accepts_two_homes, orders))):
+        # A home that had stopped loses nothing to a forced promotion, but may start again before it learns of that.
+        if any(map(accepts_two_homes, orders)) or (lost_s and (is_unrelated or Partition.HEAL in modes)):
             latest[:] = [other for other in latest if other.host is not writer.host]
         else:
             latest.remove(before)

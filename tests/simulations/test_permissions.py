@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from gary.spec import Partition
+from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, SingleWriter, Successions
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.host import Host
@@ -85,6 +86,34 @@ def test_a_forced_promotion_excuses_the_old_home_but_no_third_one() -> None:
     world.cluster.run(15.0)
     world.bypass("promote", force=True)
     assert world.failed_checks() == {"current data", "fence"}
+
+
+@pytest.mark.parametrize("is_ordered", [True, False])
+def test_only_a_forced_promotion_excuses_an_old_home_that_had_stopped_and_starts_again(is_ordered: bool) -> None:
+    world = World()
+    world.first.engine.lose_power(world.cluster.clock.now)
+    world.first.engine.go_down()
+    world.cluster.run(25.0)
+    world.cluster.cut(world.second if is_ordered else world.third)
+    world.cluster.run(15.0)
+    (world.order if is_ordered else world.bypass)("promote", force=True)
+    world.first.engine.come_up()
+    assert world.cluster.run_until(lambda: len(world.serving()) == 2, 60.0)
+    assert world.failed_checks() == (set() if is_ordered else {"current data", "fence"})
+
+
+@pytest.mark.parametrize("is_ordered", [True, False])
+def test_only_a_forced_promotion_outranks_an_old_home_that_has_ended_replication(is_ordered: bool) -> None:
+    world = World()
+    world.cluster.watch(checker := DataLoss(world.cluster, world.orders))
+    world.cluster.cut(world.first)
+    world.cluster.run(15.0)
+    (world.order if is_ordered else world.bypass)("promote", force=True)
+    world.cluster.deploy(world.first, database(Partition.HOLD, None))
+    world.cluster.run(10.0)
+    world.cluster.heal()
+    world.cluster.run(20.0)
+    assert bool(checker.findings) != is_ordered
 
 
 @pytest.mark.parametrize("wrong", ["", "group", "host", "time", "operation"])
