@@ -178,3 +178,12 @@ def test_an_upgrade_stops_at_the_first_problem_and_does_not_continue_unasked(sce
     second.run("rm /etc/systemd/system/gary.service.d/x.conf; systemctl daemon-reload")
     laptop.run(f"{setup} --upgrade --yes")
     assert third.gary("version")["version"] != "0.14.9"
+
+
+def test_a_voter_joins_without_docker(scene):
+    (first, second, _), laptop, setup = scene
+    first.run("rm /etc/gary/gary.toml")
+    assert "secrets" in laptop.run(f"{setup} --voter root@fd00::1 --yes")
+    second.until("gary nodes | grep 'only votes'")
+    first.run("! command -v dockerd")
+    assert [row["steps"] for row in laptop.gary("setup --dry-run")["hosts"]] == [[], [], []]
