@@ -18,7 +18,7 @@ from tests.simulations.test_replication_commands import Console, it
 __all__ = ["it"]
 pytestmark = pytest.mark.long
 LOSSY = re.compile(r"gary (promote|release)|--force")
-CONDITIONAL = re.compile(r"only if", re.IGNORECASE)
+CONDITIONAL = re.compile(r"only if|first make sure that .* is switched off", re.IGNORECASE)
 
 
 def advice(it: Console, asker: Host) -> list[str]:
