@@ -40,7 +40,9 @@ def page_data(cluster):
 @pytest.mark.parametrize("command", ["drain", "leave"])
 def test_the_first_line_of_json_has_the_lowered_protection(it, command):
     it.begin(Partition.FAILOVER)
-    first, *_, last = map(json.loads, it.run(f"{command} --json").splitlines())
+    lines = [json.loads(line) for line in it.run(f"{command} --json").splitlines()]
+    first, last = lines[0], lines[-1]
+    assert command == "leave" or all("moving" in line for line in lines[:-1])
     assert "the loss of a host can stop shop/web" in first["warnings"][0]
     assert last.get("drained") or last["left"]
 

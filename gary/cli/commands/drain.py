@@ -1,5 +1,6 @@
 """``gary drain`` and ``gary undrain``: take a node out of service for maintenance, and put it back."""
 
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
@@ -9,7 +10,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.options import AsJson, MoveData, client
 from gary.cli.streamed_result import streamed_result
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_result, print_stderr, print_stdout, print_warnings
+from gary.cli.terminal import print_result, print_stderr, print_stdout, print_warnings
 from gary.operations import DRAIN_TIMEOUT_S
 from gary.shell_commands import shell_command
 
@@ -42,9 +43,9 @@ def drain(
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """
-    warn_about_protection(client(context), node, as_json=as_json)
+    warnings = warn_about_protection(client(context), node, as_json=as_json)
     try:
-        result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json)
+        result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json, warnings=warnings)
     except KeyboardInterrupt:
         undo = shell_command("gary undrain {}", [node] if node else [])
         print_stderr(f"interrupted; the node stays drained, and its replicas still move; to undo that, run: {undo}")
@@ -59,8 +60,8 @@ def drain(
     print_warnings(result.get("warnings", ()))
 
 
-def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> None:
-    """Say which services have less protection without ``node``."""
+def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> Sequence[str]:
+    """Return which services have less protection without ``node``. Print that too, unless the output is JSON."""
     if not node:
         agent.require_one_host()
     from gary.cli.protection import removal_warnings
@@ -68,14 +69,17 @@ def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> 
     warnings = removal_warnings(agent.call, node)
     if not as_json:
         print_warnings(warnings)
-    elif warnings:
-        print_json({"message": "; ".join(warnings), "warnings": warnings})
+    return warnings
 
 
-def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:
+def drain_node(
+    agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool, warnings: Sequence[str] = ()
+) -> Answer:
     """Drain ``node``, or this node, while showing the progress. Return the result."""
     items = agent.stream(ops.DRAIN, node=node, timeout_s=timeout_s)
-    result = streamed_result(items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json)
+    result = streamed_result(
+        items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json, warnings=warnings
+    )
     if not moves_data or not (result.get("staying") or result.get("withheld")):
         return result
     from gary.cli.move_steps import move_staying

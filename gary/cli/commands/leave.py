@@ -37,11 +37,13 @@ def leave(
     """Move this node's containers away, then leave the cluster."""
     if move_data and abandon_data:
         raise BadInput("--move-data cannot be used with --abandon-data")
-    warn_about_protection(client(context), None, as_json=as_json)
+    warnings = warn_about_protection(client(context), None, as_json=as_json)
     if move_data:
-        drain_node(client(context), None, timeout_s, moves_data=True, as_json=as_json)
+        drain_node(client(context), None, timeout_s, moves_data=True, as_json=as_json, warnings=warnings)
+        warnings = ()
     options = {"abandon_data": True} if abandon_data else {}
     awaited = "the node had left the cluster; check with 'gary nodes' on another node"
-    streamed_result(client(context).stream(ops.LEAVE, timeout_s=timeout_s, **options), "left", awaited, as_json=as_json)
+    items = client(context).stream(ops.LEAVE, timeout_s=timeout_s, **options)
+    streamed_result(items, "left", awaited, as_json=as_json, warnings=warnings)
     if not as_json:
         print_stdout("left the cluster")
