@@ -11,7 +11,8 @@ from tests.installing.debian import HOST_SUITE, cached_system, released_package
 
 def main() -> None:
     released_package(releases()[-1], cached_system(HOST_SUITE))
-    released(UPGRADED_IN_CI)
+    for version in UPGRADED_IN_CI:
+        released(version)
     unpacked()
     mariadb_layer()
     images()
