@@ -10,7 +10,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.state import Move, PromiseState
 from gary.core.deployments.scheduling import assignment
-from gary.core.io.effects import Effect, Event, Notify, Reply, StartContainer, StopContainer
+from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
 from gary.core.messaging.messages import Snapshot, encode
 from gary.core.trust.state import TrustState
 from gary.errors import CommandError, ErrorCode
@@ -29,6 +29,7 @@ from simulations.checkers.convergence import RunningSlots
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.decisions import Decisions
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.draining import DrainedNodes
 from simulations.checkers.durable_copies import DurableCopies
 from simulations.checkers.frames import FRAME_SIZE_BYTES_MAX
 from simulations.checkers.frames import messages as messages_in
@@ -726,3 +727,27 @@ def test_members_that_decide_differently_on_the_same_information_are_detected(mo
     )
     checker.look(cluster)
     assert any("make different decisions" in finding.said for finding in checker.findings)
+
+
+@pytest.mark.parametrize("is_new", [False, True], ids=["sent back", "new"])
+def test_a_drained_node_may_get_an_old_promise_back_but_make_no_new_one(is_new):
+    cluster = settled(cluster_of(3, 1), app(3))
+    host, checker = cluster.hosts[1], DrainedNodes()
+    cluster.watch(checker)
+    ((id, deployment),) = host.agent.deployments.items()
+    (promise,) = deployment.state.promises_of(host.node)
+    cluster.answer(host, "drain")
+    assert cluster.run_until(lambda: not host.engine.present(cluster.clock.now), 60.0)
+
+    def write(claim, state):
+        document = host.agent.deployments[id].document
+        draft = document.draft()
+        draft.promise(replace(promise, claim=claim, state=state))
+        document.commit(draft)
+        checker.performs(cluster, host, Persist(0, ()))
+
+    cluster.run(1.0)
+    write(replace(promise.claim, lamport=100), PromiseState.WITHDRAWN)
+    checker.performs(cluster, host, Notify(Event(0.0, "drain", "drained again")))
+    write(replace(promise.claim, lamport=101) if is_new else promise.claim, PromiseState.HEALTHY)
+    assert [finding.said for finding in checker.findings] == [f"n1 took {promise.slot} although it is drained"] * is_new
