@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from gary.core.deployments.networks.traffic_targets import reachable, serves
+from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.io.effects import StopContainer
 from gary.runtime.base import Container, Health
 from gary.spec import Healthcheck, Mount, MountType
@@ -98,6 +99,27 @@ def test_an_agent_that_was_killed_thaws_what_it_had_frozen(down_s: float) -> Non
     world.cluster.start(world.home)
     assert not world.cluster.run_until(lambda: not world.container.is_paused, down_s)
     world.assert_resumes(3.0)
+
+
+def test_a_frozen_container_that_a_listing_has_left_out_is_still_thawed():
+    world = World()
+    world.black_out()
+    for chance in (1.0, 0.0):
+        world.home.engine_error_chance = chance
+        world.cluster.driver.engine_changed(world.home)
+        world.cluster.run(1.0)
+    world.assert_resumes()
+
+
+def test_a_home_that_the_others_have_forgotten_thaws_when_it_is_back():
+    world = World()
+    world.black_out()
+    for host in world.others:
+        world.cluster.driver.skip_time(host, FORGET_AFTER_S)
+    world.cluster.run(35.0)
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert len(world.serving()) == 1
 
 
 def test_an_agent_that_starts_behind_a_closed_fence_freezes_within_one_lease() -> None:

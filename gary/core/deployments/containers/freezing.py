@@ -3,8 +3,9 @@
 The fence drops only traffic, and a container has other ways to write: shared mounts, Unix sockets and devices. So every
 container is frozen when its lease expires, and thawed with the next one. If its runtime cannot do that, it is stopped.
 
-Nothing is stored. A restarted agent takes a paused container to be its own, unless the promise says that an operator
-has paused it.
+Nothing is stored. A container that is already paused when it is first seen counts as frozen by this node, unless the
+promise says that an operator has paused it. That happens after the agent restarts, after the node rejoins the
+deployment, and after a listing of the engine has left the container out.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ class Freezer:
         self._node = here
         self._runs: dict[str, _Run] = {}
         self._leases: dict[Slot, LeaseState] = {}
+        self._seen: set[str] = set()
         self._is_exiting = False
 
     def advance(self, state: State, busy: Collection[Slot], wake_up: WakeUp) -> None:
@@ -65,13 +67,18 @@ class Freezer:
         if not self._leases and not self._runs:
             return
         self._runs = {id: run for id, run in self._runs.items() if here.engines.runtime_of(id) is not None}
+        seen_before, self._seen = self._seen, set()
         for container in here.engines.containers(self._id):
             slot, run = container.labels.slot, self._run_of(container)
             if (promise := state.promise(here.node, slot)) is None:
                 continue
             service = state.promised(promise) or Service("")
-            if run is None and self._may_have_lacked_lease(promise, container):
-                run = self._runs[container.id] = self._first_seen(promise, service, container)
+            if slot in self._leases and container.state is ContainerState.RUNNING:
+                self._seen.add(container.id)
+                is_found_paused = container.is_paused and container.id not in seen_before
+                is_frozen = is_found_paused and promise.reason_code is not ReasonCode.PAUSED
+                if run is None and (is_frozen or self._may_have_lacked_lease(promise)):
+                    run = self._runs[container.id] = _new_run(promise, service, container, is_frozen=is_frozen)
             if run is None:
                 self._runs.pop(container.id, None)
                 continue
@@ -79,20 +86,8 @@ class Freezer:
             if slot not in busy and not run.is_pending:
                 self._follow_lease(run, container, wake_up)
 
-    def _may_have_lacked_lease(self, promise: Promise, container: Container) -> bool:
-        lease = self._leases.get(promise.slot)
-        is_in_doubt = lease is not LeaseState.HELD or promise.boot_epoch != self._node.boot_epoch
-        return lease is not None and is_in_doubt and container.state is ContainerState.RUNNING
-
-    def _first_seen(self, promise: Promise, service: Service, container: Container) -> _Run:
-        is_inherited = promise.boot_epoch != self._node.boot_epoch and promise.reason_code is not ReasonCode.PAUSED
-        was_healthy = promise.state is PromiseState.HEALTHY and promise.reason != frozen_text.STARTED
-        return _Run(
-            container.started_at_s,
-            _writes_outside(service),
-            is_frozen=container.is_paused and is_inherited,
-            health=Health.HEALTHY if was_healthy else Health.UNHEALTHY,
-        )
+    def _may_have_lacked_lease(self, promise: Promise) -> bool:
+        return self._leases[promise.slot] is not LeaseState.HELD or promise.boot_epoch != self._node.boot_epoch
 
     def _excuse(self, run: _Run, container: Container, check: Healthcheck, wake_up: WakeUp) -> None:
         """A health check may need the network, so it must fail all its retries again once there is a lease."""
@@ -203,6 +198,12 @@ class Freezer:
         """Whether an exit still waits for a thaw."""
         runs = filter(None, map(self._run_of, self._node.engines.containers(self._id)))
         return any(run.is_frozen and not run.writes_outside and not run.is_refused for run in runs)
+
+
+def _new_run(promise: Promise, service: Service, container: Container, *, is_frozen: bool) -> _Run:
+    was_healthy = promise.state is PromiseState.HEALTHY and promise.reason != frozen_text.STARTED
+    health = Health.HEALTHY if was_healthy else Health.UNHEALTHY
+    return _Run(container.started_at_s, _writes_outside(service), is_frozen=is_frozen, health=health)
 
 
 def _writes_outside(service: Service) -> bool:
