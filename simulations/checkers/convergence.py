@@ -18,6 +18,8 @@ from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
 
+_WITNESS_LEAVES_WITHIN_S = 35.0
+
 DeploymentStates = Mapping[DeploymentId, Mapping[str, State]]
 """Each deployment's state on each running, non-expelled host, keyed by deployment ID and host name."""
 
@@ -110,6 +112,10 @@ class Members(Checker):
     name = "members"
     about = "each deployment is stored on exactly as many nodes as it needs, and its document lists those nodes"
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._first_seen_s: dict[tuple[str, ...], float] = {}
+
     def judge(self, cluster: Cluster) -> Iterator[str]:
         live = {host.node: host.name for host in active_hosts(cluster)}
         zones = {host.name: host.labels.get("zone", "") for host in active_hosts(cluster)}
@@ -130,7 +136,9 @@ class Members(Checker):
             must_spread = state.spec.resilience > 1 and len(set(zones.values())) > 1
             is_tolerated = False
             if must_spread and has_releases:  # Older agents ignore zones when they decide which witness leaves.
-                is_tolerated = len(states) - 1 == needed == max(stored_in.values())
+                since_s = self._first_seen_s.setdefault((state.name, *states), cluster.clock.now)
+                is_final = cluster.clock.now - since_s > _WITNESS_LEAVES_WITHIN_S
+                is_tolerated = is_final and len(states) - 1 == needed == max(stored_in.values())
             elif must_spread:
                 running_in = [zones[live[node]] for node in runners if node in live]
                 needed += len(running_in) == needed and len(set(running_in)) == 1

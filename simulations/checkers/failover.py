@@ -138,7 +138,7 @@ class Successions:
         reachable = (h for h in self._cluster.live() if h is host or not connect_error(host.address, h.address))
         for other in reachable:
             deployment = None if other.agent is None else other.agent.deployments.get(writer.slot[0])
-            has_copy = other is not host and before.store in other.data.stores
+            has_copy = other is not host and _has_data_of_others(other, before.store, writer)
             if other is before.host or has_copy or (deployment is not None and _lists(deployment.state, before)):
                 return False
         return all(run.host == host.name for run in writer.had)
@@ -277,6 +277,14 @@ def _own_snapshots(succession: Succession) -> list[Tree]:
     trees = [(read_snapshot(snapshot).position.term, tree) for snapshot, tree in stored]
     later = [term for term, _ in trees if term.candidate != writer.node]
     return [tree for term, tree in trees if all(term >= other for other in later)]
+
+
+def _has_data_of_others(host: Host, store: Store | None, writer: Writer) -> bool:
+    """Whether ``host`` has more in ``store`` than the copy that the writer's own node has just asked it to keep."""
+    if store is None or (found := host.data.stores.get(store)) is None:
+        return False
+    homes = {read_snapshot(snapshot).position.term.candidate for snapshot, _ in found.snapshots.values()}
+    return bool(found.live or homes - {writer.node})
 
 
 def _has_no_home(writer: Writer) -> bool:

@@ -116,6 +116,25 @@ def test_only_a_forced_promotion_outranks_an_old_home_that_has_ended_replication
     assert bool(checker.findings) != is_ordered
 
 
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_both_sides_of_a_partition_may_begin_a_new_replica_unless_one_has_a_copy_of_the_others(has_copy):
+    world = World()
+    world.cluster.cut(world.first)
+    world.cluster.run(15.0)
+    scale = {"app": "shop", "services": {"web": 2}}
+    world.cluster.post(world.first, "scale", scale)
+    world.cluster.run(10.0)
+    (store,) = world.first.data.stores.keys() - world.third.data.stores.keys()
+    written = world.first.data.stores[store]
+    bystander = world.cluster.add()
+    world.cluster.start(bystander)
+    bystander.data.stores[store] = replace(written, live=None, snapshots=written.snapshots if has_copy else {})
+    world.cluster.post(world.second, "scale", scale)
+    assert world.cluster.run_until(lambda: len(world.serving()) == 2, 30.0)
+    world.cluster.run(2.0)
+    assert ("fence" in world.failed_checks()) == has_copy
+
+
 @pytest.mark.parametrize("wrong", ["", "group", "host", "time", "operation"])
 def test_an_unanswered_command_excuses_only_a_start_that_fits_it(wrong: str) -> None:
     world = World()

@@ -210,8 +210,11 @@ def test_the_checker_allows_a_surplus_member_only_as_the_one_outside_a_zone_amon
     def findings(zones, release):
         for host, zone in zip(cluster.hosts, zones, strict=True):
             host.labels, host.release = {"zone": zone}, release
-        return set(Members().judge(cluster))
+        return set(checker.judge(cluster))
 
+    checker = Members()
+    assert findings("aaab", "0.16.0") == findings("aaab", ""), "the surplus member may be about to leave"
+    cluster.clock.now += 40.0
     assert findings("aaab", "0.16.0") < findings("aabb", "0.16.0") == findings("aaab", "")
 
 
