@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network
 
 from gary.network.base import PATH_MTU_MIN, Client, NetworkFailed, Peer, PrivateNetwork, Taken, Wanted, router_of
@@ -201,7 +202,7 @@ class MemoryNetwork:
             following = None if peer is None else self._wire.hosts.get(peer.key)
             if local is None or peer is None or following is None or not following.knows(host, source):
                 return None
-            lowered = (mtu for subnet, mtu in peer.mtus if IPv4Address(target) in IPv4Network(subnet))
+            lowered = (mtu for subnet, mtu in peer.mtus if _is_in(target, subnet))
             size_bytes = min(size_bytes, _MTU, *lowered)
             if size_bytes > self._wire.size_bytes_max(host, following):
                 return None
@@ -224,4 +225,9 @@ class MemoryNetwork:
 
 
 def _holds(holder: PrivateNetwork | Peer, address: str) -> bool:
-    return any(IPv4Address(address) in IPv4Network(subnet) for subnet in holder.subnets)
+    return any(_is_in(address, subnet) for subnet in holder.subnets)
+
+
+@lru_cache(maxsize=4096)
+def _is_in(address: str, subnet: str) -> bool:
+    return IPv4Address(address) in IPv4Network(subnet)
