@@ -10,7 +10,7 @@ import pytest
 from gary.core.replication.group import Group
 from gary.host_faults import HostFault
 from gary.runtime.base import ContainerState
-from gary.spec import Partition, Spec
+from gary.spec import Partition, Port, Spec
 from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
@@ -289,6 +289,22 @@ def test_a_home_whose_agent_has_never_seen_the_service_healthy_passes_it_on_too(
     world.cluster.kill(world.home, with_host=False)
     world.cluster.start(world.home)
     world.until_served(90.0, but=world.home)
+
+
+@in_both_modes
+def test_a_holder_does_not_take_over_a_replica_whose_host_port_another_replica_has_there(mode):
+    world = Replicated()
+    cluster = world.cluster
+    world.deploy(database(mode, ports=(Port(80, host=80),)))
+    cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
+    cluster.run(15.0)
+    before = cluster.running()
+    assert len(before) == 3
+    cluster.kill(cluster.hosts[2])
+    cluster.run(30.0)
+    assert "publishes the same host port there" in str(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
+    cluster.start(cluster.hosts[2])
+    assert cluster.run_until(lambda: cluster.running() == before, 15.0)
 
 
 def test_a_broken_application_does_not_travel() -> None:

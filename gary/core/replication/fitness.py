@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Fitness, Grade, worst
 from gary.core.deployments.scheduling.suitability import AssessingNode, assess
-from gary.identity import NodeId, Slot
+from gary.identity import NodeId, Slot, service_of
 
 
 class SelfReport(NamedTuple):
@@ -24,6 +24,19 @@ def fitness_of(here: AssessingNode, state: State, slots: Sequence[Slot], node: N
     failed = "the service has recently failed to start there" if said.has_failed_to_start else ""
     reported = Fitness(Grade.UNABLE, said.obstacle), Fitness(Grade.FAULTY, said.problem or failed)
     return worst((*reported, assess(here, state, slots, node)))
+
+
+def port_conflict(state: State, slots: Sequence[Slot], node: NodeId) -> str:
+    """Return why ``slots`` cannot start beside the other replicas of their services on ``node``; empty if they can.
+
+    Other services do not count, because they may publish the same port number on another address.
+    """
+    names = {service_of(slot) for slot in slots if state.wants(slot)}
+    for other in state.promises_of(node):
+        is_sibling = other.slot not in slots and service_of(other.slot) in names
+        if is_sibling and (service := state.service(other.slot)) and any(port.host for port in service.ports):
+            return f"{other.slot} publishes the same host port there"
+    return ""
 
 
 def is_worth_moving(home: Grade, holder: Grade, *, is_running: bool) -> bool:

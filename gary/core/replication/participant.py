@@ -51,7 +51,7 @@ from gary.core.io.snapshot_requests import (
 )
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.batches import Batches
-from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.fitness import SelfReport, fitness_of, port_conflict
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.outbox import Outbox
 from gary.core.replication.start_failures import StartFailures
@@ -460,6 +460,8 @@ class Participant:
             return obstacle
         if self.record.home != here.node and (uncopied := data_left_behind(self.state, self.slots)):
             return uncopied
+        if self.record.home != here.node and (conflict := port_conflict(self.state, self.slots, here.node)):
+            return conflict
         lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
         return next((lack.reason for lack in lacks if lack is not None), "")
 
