@@ -73,6 +73,7 @@ from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
     ADOPTIONS,
     BACKUPS,
+    BREAKABLE,
     BREAKS,
     CALLING,
     CARRIED,
@@ -233,6 +234,22 @@ class Draft:
             is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
             if is_kept or is_member or place[0] == SUBNETS:
                 self._writes[place] = fact.value
+
+    def restore_own_facts(self, before: Facts, merged: Facts, removed: Container[str]) -> None:
+        """Write this node's promises and addresses again if a merge has replaced them by those of a removed instance.
+
+        A name that is deployed again gets a new document. A member that missed the removal brings the old one back,
+        whose entries win because they have more changes before them.
+        """
+
+        def is_of_removed(place: Place, facts: Facts) -> bool:
+            generation = generation_in(place, facts[place]) if place in facts else None
+            return generation is not None and generation.instance in removed
+
+        own = [place for place in before if place[0] in BREAKABLE and place[1].partition("/")[0] == self._node]
+        changed = [place for place in own if merged.get(place) != before[place] and not is_of_removed(place, before)]
+        if any(is_of_removed(place, merged) for place in changed):
+            self._writes.update({place: before[place].value for place in changed})
 
     def carry(self, place: Place, fact: Fact) -> None:
         """Copy a fact from an earlier epoch of the document into this one."""

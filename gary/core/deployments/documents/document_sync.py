@@ -366,6 +366,7 @@ class Replication:
         epoch = self.document.epoch
         if sync.epoch != epoch:
             return self._handle_other_epoch(sender, sync.epoch, now)
+        before = self.document.facts
         received = self._exchange.receive(sender, sync.body, self.live_peers(), permit_in(epoch))
         is_level = self._exchange.is_level_with(sender)
         if is_level:
@@ -374,6 +375,10 @@ class Replication:
         self.is_synced = was_synced or is_level or bool(received.changes)
         if received.changes:
             self._persist((AppendChanges(self._id, received.changes),), received.outgoing, now, None)
+            if self.state.removed:
+                draft = self.document.draft()
+                draft.restore_own_facts(before, self.document.facts, self.state.removed)
+                self.write(draft, now)
         else:
             self._send(received.outgoing, now)
         # A caller that waits for acknowledgements may need this one.
