@@ -115,6 +115,9 @@ lint: $(STAMP) ## Check formatting, lint rules and types
 long: $(STAMP) ## Run the slower tests that need no container engine, such as those that start agent processes
 	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
+# A dozen engines share the cores. With these settings of Go's runtime, they need a quarter less CPU.
+engines: export GOMAXPROCS := 1
+engines: export GOGC := 400
 engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
 	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" --ignore tests/chaos $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
 

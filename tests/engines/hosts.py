@@ -26,6 +26,7 @@ from tests.engines.releases import PRESENT, Release
 
 POLL_INTERVAL_S = 0.2
 """Not shorter, because listing containers uses a lot of CPU on an engine with the containerd image store."""
+POLL_INTERVAL_S_MAX = 0.6
 JOIN_TIMEOUT_S = 20.0
 TAKE_OVER_TIMEOUT_S = 20.0
 """The time limit for failing over a dead host's replicas. That takes about 4 s; the rest allows for a busy machine."""
@@ -396,17 +397,16 @@ class Cluster:
 
         An ``AgentError``, ``EngineError`` or ``OSError`` from the condition counts as false.
         """
-        deadline = time.monotonic() + timeout_s
-        last_error = ""
+        began, last_error = time.monotonic(), ""
         while True:
             try:
                 if result := condition():
                     return result
             except (AgentError, EngineError, OSError) as error:
                 last_error = f"{type(error).__name__}: {error}"
-            if time.monotonic() > deadline:
+            if (waited_s := time.monotonic() - began) > timeout_s:
                 raise AssertionError(f"timed out after {timeout_s:g} s, expected: {why}\n{last_error}\n{self.report()}")
-            time.sleep(POLL_INTERVAL_S)  # polling interval
+            time.sleep(min(POLL_INTERVAL_S + waited_s / 20, POLL_INTERVAL_S_MAX))  # polling interval
 
     def always(self, condition: Callable[[], bool], duration_s: float, why: str) -> None:
         """Poll ``condition`` for ``duration_s``, and fail if it is ever false."""
