@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from gary.core.io.base import IoRequest
 from gary.core.io.certificate_requests import (
     NUMBER_SIZE_BYTES,
     CaCreated,
@@ -23,7 +24,6 @@ from gary.core.io.certificate_requests import (
     MakeKeys,
     RotateCa,
 )
-from gary.core.io.io_requests import IoRequest
 
 
 def answer(request: IoRequest[Any], rng: random.Random) -> IssuerResponse:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 from gary.core.clock import Clock, DelayedCall
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines, PendingOperation
-from gary.core.io.io_requests import IoRequest, IoRequests
+from gary.core.io.base import IoRequest
+from gary.core.io.io_requests import IoRequests
 from gary.core.stored.write_queue import WriteQueue
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId

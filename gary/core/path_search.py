@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from gary.core.host.host_policy import Policy
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 
 HIDDEN = "hidden"
 """Returned instead of a content hash if the host cannot tell whether the path exists."""

@@ -16,7 +16,8 @@ from functools import partial
 from typing import Any, Generic, TypeVar, TypeVarTuple, cast
 
 from gary.core.clock import Clock
-from gary.core.io.io_requests import IoRequest, IoRequests
+from gary.core.io.base import IoRequest
+from gary.core.io.io_requests import IoRequests
 from gary.core.messaging.rpc import Requests
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

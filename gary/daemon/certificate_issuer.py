@@ -6,8 +6,8 @@ import asyncio
 from asyncio.subprocess import PIPE, Process
 
 from gary.child_processes import start_module
+from gary.core.io.base import IoRequest, T
 from gary.core.io.certificate_requests import LENGTH_SIZE_BYTES, MESSAGE_SIZE_BYTES_MAX, decode_answer, encode
-from gary.core.io.io_requests import IoRequest, T
 from gary.errors import GaryError
 
 IDLE_S = 5.0

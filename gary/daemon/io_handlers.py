@@ -14,7 +14,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.daemon.cluster_sockets import HostSockets
 from gary.daemon.connections import HostConnections
 from gary.daemon.content import HostContent

@@ -28,8 +28,9 @@ from gary.core.content.io_requests import (
     QueryRegistry,
     RevokeTickets,
 )
+from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import KeepCopies
-from gary.core.io.io_requests import IoFailure, IoRequest
+from gary.core.io.io_requests import IoFailure
 from gary.core.io.project_requests import InspectData, SurveyEngine
 from gary.core.path_search import NETWORK, Search, SearchShared, trail
 from gary.identity import DeploymentId

@@ -8,7 +8,8 @@ from importlib import import_module
 from typing import Any
 
 from gary import formats
-from gary.core.io.io_requests import IoRequest, RequestIo
+from gary.core.io.base import IoRequest
+from gary.core.io.io_requests import RequestIo
 from simulations.releases import names
 from simulations.releases.archive import PACKAGES, in_order
 from simulations.releases.modules import package_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from gary.core.content.io_requests import IssueTicket
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.transfer.base import Content, Source
 from simulations.cluster import Cluster
 from simulations.host import Host

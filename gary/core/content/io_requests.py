@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.identity import DeploymentId
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
-from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId

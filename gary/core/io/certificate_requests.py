@@ -12,7 +12,7 @@ from typing import Any
 
 import msgpack
 
-from gary.core.io.io_requests import IoRequest, T
+from gary.core.io.base import IoRequest, T
 
 YEARS = 10
 """The lifetime of certificates. It is long so that a missed renewal cannot break a cluster; the ledger revokes nodes.

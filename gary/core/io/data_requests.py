@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot, Store
 from gary.identity import DeploymentId, NodeId, Slot

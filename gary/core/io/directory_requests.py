@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.data.base import DataMount
 from gary.data.snapshots import Store
 from gary.identity import DeploymentId, NodeId, Slot

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 
 
 @dataclass(frozen=True, slots=True)

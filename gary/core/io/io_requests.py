@@ -7,23 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
+from gary.core.io.base import IoRequest, T, T_co
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Volume
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
     from gary.cluster_socket.base import Listing
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-
-
-class IoRequest(Generic[T_co]):
-    """Base class of IO requests. The result is a ``T_co``, or an ``IoFailure``."""
-
-    __slots__ = ()
 
 
 class AddressRequest(IoRequest[T_co]):

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
-from gary.core.io.io_requests import IoRequest
 from gary.data.base import DataMount
 from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents, WriteCheck
 from gary.transfer.base import Interruption, Source, Ticket

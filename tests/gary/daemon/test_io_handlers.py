@@ -17,8 +17,9 @@ import gary.core
 from gary.config import AgentConfig
 from gary.core.host.host_policy import Policy
 from gary.core.io.address_requests import ReleaseAddress
+from gary.core.io.base import IoRequest
 from gary.core.io.certificate_requests import IssuerRequest
-from gary.core.io.io_requests import InstallCredentials, IoFailure, IoRequest, RemoveVolume
+from gary.core.io.io_requests import InstallCredentials, IoFailure, RemoveVolume
 from gary.daemon.cluster_sockets import HostSockets
 from gary.daemon.connections import HostConnections
 from gary.daemon.content import HostContent

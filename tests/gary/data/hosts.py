@@ -17,8 +17,9 @@ from typing import Any
 from aiohttp import web
 
 from gary.config import AgentConfig
+from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import CopyData, DataOwner, FindData, OfferData, PrepareCopy, SwitchToCopy
-from gary.core.io.io_requests import IoFailure, IoRequest
+from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.host_access import policy_of

@@ -23,8 +23,8 @@ from typing import Final, TypeVar
 
 from dnslib import QTYPE, DNSRecord
 
+from gary.core.io.base import IoRequest
 from gary.core.io.fence_requests import FenceRequest
-from gary.core.io.io_requests import IoRequest
 from gary.network.base import NetworkSettings, Peer, PrivateNetwork, Taken, Wanted, bridge, router_of
 from gary.network.namespace import enter
 from tests.engines.engines import MACHINE_SETUP

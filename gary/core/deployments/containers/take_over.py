@@ -27,7 +27,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_wanted, reason_to_withdraw
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.host_policy import Access
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import VolumeLabels

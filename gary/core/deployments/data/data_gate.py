@@ -30,8 +30,8 @@ from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
+from gary.core.io.base import IoRequest
 from gary.core.io.directory_requests import Contents, Directory, InspectDirectories
-from gary.core.io.io_requests import IoRequest
 from gary.core.known_directories import Change, KnownDirectory, compare, key_of, record_of
 from gary.core.tasks import Future
 from gary.data.base import DataKind, DataMount

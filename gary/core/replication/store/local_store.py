@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
-from gary.core.io.io_requests import IoRequest
+from gary.core.io.base import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot, ReserveSpace
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
