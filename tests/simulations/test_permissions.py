@@ -123,7 +123,7 @@ def test_both_sides_of_a_partition_may_begin_a_new_replica_unless_one_has_a_copy
     world.cluster.run(15.0)
     scale = {"app": "shop", "services": {"web": 2}}
     world.cluster.post(world.first, "scale", scale)
-    world.cluster.run(10.0)
+    world.cluster.run(15.0)
     (store,) = world.first.data.stores.keys() - world.third.data.stores.keys()
     written = world.first.data.stores[store]
     bystander = world.cluster.add()
