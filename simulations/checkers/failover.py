@@ -138,7 +138,7 @@ class Successions:
         reachable = (h for h in self._cluster.live() if h is host or not connect_error(host.address, h.address))
         for other in reachable:
             deployment = None if other.agent is None else other.agent.deployments.get(writer.slot[0])
-            has_copy = other is not host and _has_earlier_writes(other, before.store, writer)
+            has_copy = other is not host and _has_earlier_data(other, before.store, writer)
             if other is before.host or has_copy or (deployment is not None and _lists(deployment.state, before)):
                 return False
         return all(run.host == host.name for run in writer.had)
@@ -279,12 +279,13 @@ def _own_snapshots(succession: Succession) -> list[Tree]:
     return [tree for term, tree in trees if all(term >= other for other in later)]
 
 
-def _has_earlier_writes(host: Host, store: Store | None, writer: Writer) -> bool:
+def _has_earlier_data(host: Host, store: Store | None, writer: Writer) -> bool:
     """Whether ``host`` has more in ``store`` than the empty copy with which the writer's node has just begun."""
     if store is None or (found := host.data.stores.get(store)) is None:
         return False
     runs = {run for _, tree in found.snapshots.values() for run in writes_in(tree.contents.values())}
-    return bool(found.live or runs - {writer.run})
+    homes = {read_snapshot(snapshot).position.term.candidate for snapshot, _ in found.snapshots.values()}
+    return bool(found.live or runs - {writer.run} or homes - {writer.node})
 
 
 def _has_no_home(writer: Writer) -> bool:
