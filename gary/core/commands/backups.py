@@ -7,7 +7,7 @@ references to external secrets and shared networks. ``restore`` gets the images 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 
 from gary import formats
@@ -19,16 +19,16 @@ from gary.core.backups.coordination import describe_part, saved_contents
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
-from gary.core.commands.command import Command, Json, deployment_name, failing_as
-from gary.core.commands.deployment_lookup import command_recipients, to_deploy
+from gary.core.commands.backup_choice import backup_settings, check_reachable, describe_backup, read_backup, reporting
+from gary.core.commands.command import Command, Json, deployment_name
+from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import check_name_available, deploy, parse_spec, permitted
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots
 from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, RestoreContent, Snapshot
+from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
 from gary.core.tasks import TaskFailed
 from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.errors import CommandError, ErrorCode
@@ -36,7 +36,7 @@ from gary.shell_commands import shell_command
 from gary.spec import Backup, Restore, Spec
 from gary.spec.hostnames import with_hostnames
 from gary.spec.limits import NAME, SNAPSHOT_ID
-from gary.spec.repositories import Backend, backend_of, repository, secret_file
+from gary.spec.repositories import repository, secret_file
 
 COMMANDS_MAX = 8
 """How many commands may read repositories through this node at once."""
@@ -49,34 +49,15 @@ async def backup(here: CommandedNode, command: Command, deployment: Deployment) 
     if here.is_on_hold:
         hint = f"run the command on another node; {HOLD_OVERRIDE}"
         raise CommandError(ErrorCode.REFUSED, f"cannot back up {deployment.name}: {ON_HOLD}", hint)
-    _settings_of(deployment)
+    backup_settings(deployment)
     job, node, arguments = Job(here), coordinator(deployment.state, deployment.view()), {"deployment": deployment.id}
-    with _reporting(command, job, f"cannot back up {deployment.name}: "):
+    with reporting(command, job, f"cannot back up {deployment.name}: "):
         while "failure" not in (response := await job.request(node, ops.RUN_BACKUP, arguments)):
             if isinstance(result := response.get("result"), dict):
                 return result
             job.step, arguments = str(response.get("step")), {**arguments, "id": str(response.get("id"))}
             await here.tasks.sleep(POLL_S)
         raise TaskFailed(str(response["failure"]))
-
-
-@contextlib.contextmanager
-def _reporting(command: Command, job: Job, failure: str, hint: str = "") -> Iterator[None]:
-    """Run ``job`` in the block, and stream its ``progress``. ``failure`` begins an error message."""
-
-    async def report(shown: str) -> None:
-        while True:
-            if (progress := job.progress()) != shown:
-                command.responder.item({"progress": (shown := progress)})
-            await job.tasks.sleep(POLL_S)
-
-    command.responder.item({})
-    with job.running(), failing_as(ErrorCode.UNAVAILABLE, failure, hint):
-        reporter = job.tasks.start(report(""))
-        try:
-            yield
-        finally:
-            reporter.cancel()
 
 
 class Repositories:
@@ -91,7 +72,7 @@ class Repositories:
         backup = _settings(here, command, name, deployment)
         with self._open(here, command, name, backup, "opening the repository") as access:
             found = catalog.complete_backups(await here.tasks.io(ListSnapshots(access)))
-        rows = [_describe(here, item) for item in found if item.name.application == name]
+        rows = [describe_backup(here, item) for item in found if item.name.application == name]
         others = [] if command.is_confined else sorted({item.name.application for item in found} - {name})
         return {"repository": backup.repository, "backups": rows, "other_applications": others}
 
@@ -101,12 +82,10 @@ class Repositories:
         backup = _settings(here, command, name, deployment)
         _check_restorable(here, name, deployment)
         with self._open(here, command, name, backup, "reading the backup") as access:
-            snapshots = await here.tasks.io(ListSnapshots(access))
-            chosen = _choose(snapshots, access, command["id"] or "")
-            manifest = _checked(chosen, await here.tasks.io(ReadManifest(access, chosen.manifest)), snapshots)
+            chosen, manifest = await read_backup(here, access, command["id"] or "", deployment)
         spec = _restoring_spec(here, chosen, manifest, backup, deployment)
         return {
-            **_describe(here, chosen),
+            **describe_backup(here, chosen),
             "name": name,
             "repository": backup.repository,
             "exists": deployment is not None,
@@ -127,7 +106,7 @@ class Repositories:
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid restore: it names no backup", "use 'gary restore'")
         check_backup_secret(spec, command)
         _check_restorable(here, name, deployment)
-        _check_reachable(here, spec.backup, deployment)
+        check_reachable(here, spec.backup, deployment)
         if deployment is not None:
             check_name_available(deployment, spec, command)
             await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
@@ -148,7 +127,7 @@ class Repositories:
         job, failure = Job(here), f"{here.settings.name} cannot read the backups of {name}: "
         job.step, self._reading = step, self._reading + 1
         try:
-            with _reporting(command, job, failure, "nothing was changed"):
+            with reporting(command, job, failure, "nothing was changed"):
                 yield Access(job.id, here.enrolment.id_of(name), name, repository_of(backup))
         finally:
             self._reading -= 1
@@ -166,7 +145,7 @@ def _settings(here: CommandedNode, command: Command, name: str, deployment: Depl
     """Return the repository and secret from the command's arguments, or else those of the application."""
     address, secret = command["repository"], command["secret"]
     if address is None and secret is None and deployment is not None:
-        backup = _settings_of(deployment)
+        backup = backup_settings(deployment)
     elif isinstance(address, str) and isinstance(secret, str):
         try:
             repository(address, secret.encode(errors="replace"))
@@ -178,20 +157,8 @@ def _settings(here: CommandedNode, command: Command, name: str, deployment: Depl
         raise CommandError(ErrorCode.NOT_FOUND, f"no such deployment {name!r}", hint)
     else:
         raise CommandError(ErrorCode.BAD_REQUEST, "the repository and its secret must be given together")
-    _check_reachable(here, backup, deployment)
+    check_reachable(here, backup, deployment)
     return backup
-
-
-def _check_reachable(here: CommandedNode, backup: Backup, deployment: Deployment | None) -> None:
-    """Send the client to the host that writes the application's directory repository, if that is another one."""
-    own = None if deployment is None else backup_of(deployment.state)
-    if deployment is None or own is None or own.repository != backup.repository:
-        return
-    node = coordinator(deployment.state, deployment.view())
-    if node != here.node and backend_of(own.repository) is Backend.DIRECTORY:
-        message = f"the repository is a directory on {here.cluster.display_name(node)}"
-        found = {"deployment": deployment.id, "holders": command_recipients(here, (node,))}
-        raise CommandError(ErrorCode.ELSEWHERE, message, "run the command there", found)
 
 
 def _check_restorable(here: CommandedNode, name: str, deployment: Deployment | None) -> None:
@@ -205,18 +172,6 @@ def _check_restorable(here: CommandedNode, name: str, deployment: Deployment | N
     if deployment is not None and (moves := deployment.state.data_moves.unanswered):
         hint = f"wait for it, or run: {shell_command('gary move {}/{} --cancel', name, moves[0].slots[0])}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot restore {name}: {moves[0].slots[0]} is being moved", hint)
-
-
-def _describe(here: CommandedNode, backup: CompleteBackup) -> Json:
-    name = backup.name
-    return {
-        "id": name.id,
-        "started_at": name.started_s,
-        "age_s": max(0, round(here.clock.wall_s() - name.started_s)),
-        "size_bytes": backup.size_bytes,
-        "cluster": name.deployment[:8],
-        "is_from_this_cluster": name.deployment == here.enrolment.id_of(name.application),
-    }
 
 
 def _restoring_spec(
@@ -240,37 +195,3 @@ def _restoring_spec(
         restore=Restore(here.random_hex(catalog.ID_SIZE_BYTES), chosen.name.id, manifest.parts),
         new_directories=(),
     )
-
-
-def _settings_of(deployment: Deployment) -> Backup:
-    if (backup := backup_of(deployment.state)) is None:
-        hint = "add x-gary.backup with a repository and a secret at the top of its Compose file, and deploy it"
-        raise CommandError(ErrorCode.CONFLICT, f"{deployment.name} has no backup settings", hint)
-    return backup
-
-
-def _choose(snapshots: Sequence[Snapshot], access: Access, id: str) -> CompleteBackup:
-    """Return the backup ``id``. Without one, return the newest, unless it is unclear which cluster's is meant."""
-    name, complete = access.application, catalog.complete_backups(snapshots)
-    found = [backup for backup in complete if backup.name.application == name and id in ("", backup.name.id)]
-    if not found:
-        others = sorted({backup.name.application for backup in complete})
-        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else "it has none of Gary's"
-        message = f"the repository has no complete backup {id + ' ' if id else ''}of {name}"
-        raise CommandError(ErrorCode.NOT_FOUND, message, hint)
-    own = [backup for backup in found if backup.name.deployment == access.deployment]
-    if not own and len({backup.name.deployment for backup in found}) > 1:
-        hint = "choose one with --backup ID; 'gary backups' lists them"
-        raise CommandError(ErrorCode.CONFLICT, f"the repository has backups of {name} from several clusters", hint)
-    return (own or found)[0]
-
-
-def _checked(chosen: CompleteBackup, data: bytes, snapshots: Sequence[Snapshot]) -> Manifest:
-    try:
-        manifest = catalog.decode_manifest(data)
-    except ValueError as error:
-        raise TaskFailed(f"cannot use the backup {chosen.name.id}: {error}") from error
-    is_whole = all(catalog.full_id(snapshots, chosen.name, id) for id in manifest.snapshots)
-    if not is_whole or manifest.spec.name != chosen.name.application:
-        raise TaskFailed(f"the backup {chosen.name.id} is incomplete; choose another one with --backup ID")
-    return manifest
