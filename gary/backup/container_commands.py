@@ -1,4 +1,4 @@
-"""Run a dump or load command in a container, like ``docker exec``, and stream its standard output or input."""
+"""Run a dump, load or check command in a container, like ``docker exec``, and stream its standard output or input."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from gary.engine.threads import EngineThreads
 
 _CHUNK_BYTES: Final = 1 << 20
 _MESSAGE_BYTES_MAX: Final = 300
+_CHECK_BYTES_MAX: Final = 4096
 _EXIT_TIMEOUT_S: Final = 30.0
 
 
@@ -27,6 +28,7 @@ class ContainerCommand:
         self._container = container
         self._command = command
         self._errors = b""
+        self._first_output = b""
         self._output_bytes = 0
 
     async def dump(self, sink: asyncio.StreamWriter) -> None:
@@ -41,10 +43,15 @@ class ContainerCommand:
         if attachment.has_unread_input or await source.read(1):
             raise DataError("the command exited before it had read the whole dump")
 
+    async def check(self) -> str:
+        """Return the start of the command's standard output."""
+        await self._run(None, None)
+        return self._first_output.decode(errors="replace")
+
     async def _run(self, source: asyncio.StreamReader | None, sink: asyncio.StreamWriter | None) -> Attachment:
         """Run the command, check its exit code, and return its closed streams."""
         if tls_context(self._url) is not None:  # TLS cannot signal the end of the input.
-            raise DataError("dump and load commands need a container engine without TLS")
+            raise DataError("dump, load and check commands need a container engine without TLS")
         self._errors, self._output_bytes = b"", 0
         engine = ContainerApi(self._url, self._container)
         threads = EngineThreads(engine, 2)  # One for the input and one for the output.
@@ -57,6 +64,7 @@ class ContainerCommand:
                 try:
                     output = attachment.output()
                     while data := await threads.run(self._read, output):
+                        self._first_output = self._first_output or bytes(data[:_CHECK_BYTES_MAX])
                         self._output_bytes += len(data)
                         if sink is not None:
                             sink.write(data)

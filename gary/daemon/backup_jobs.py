@@ -29,6 +29,7 @@ from gary.core.io.backup_requests import (
     ReadManifest,
     RestoreContent,
     RestoreData,
+    RunCheck,
     SaveContent,
     Saved,
     SaveData,
@@ -117,7 +118,16 @@ class BackupJobs:
                 restic = job.restic = job.restic or await self._open(job, access)
             return await step(job, restic)
 
-        task = self._spawn(job, execute())
+        return await self._until_ended(job, execute())
+
+    @fails_with(DataError, OSError, describe=paths.describe)
+    async def run_check(self, request: RunCheck) -> str | IoFailure:
+        job = self._jobs.setdefault(request.job, _Job(self._root / request.job))
+        command = ContainerCommand(self._engine_url, request.container, request.command)
+        return await self._until_ended(job, command.check())
+
+    async def _until_ended(self, job: _Job, work: Coroutine[Any, Any, T]) -> T | IoFailure:
+        task = self._spawn(job, work)
         await asyncio.wait({task})
         return IoFailure("the job has ended") if task.cancelled() else task.result()
 

@@ -20,6 +20,7 @@ from gary.core.io.backup_requests import (
     ReadManifest,
     RestoreContent,
     RestoreData,
+    RunCheck,
     SaveContent,
     Saved,
     SaveData,
@@ -71,12 +72,14 @@ class BackupRepositories:
     """The handlers of all hosts. ``repositories`` is keyed by address, with the host's name before a directory's.
 
     ``creators`` lists the hosts that began to create one. ``loads`` has each dump that was loaded, with its host.
+    ``check_output`` returns what a drill's check prints in a container.
     """
 
     def __init__(self, clock: Clock, registry: Registry) -> None:
         self.repositories: dict[str, SimulatedRepository] = {}
         self.creators: list[str] = []
         self.loads: list[tuple[str, Contents]] = []
+        self.check_output: Callable[[Container], str] = lambda container: ""
         self._clock = clock
         self._registry = registry
         self._jobs: set[str] = set()
@@ -93,6 +96,7 @@ class BackupRepositories:
             RestoreContent: self._restore_content,
             RestoreData: self._restore_data,
             LoadDump: self._load_dump,
+            RunCheck: self._run_check,
             MeasureJob: self._measure,
             EndJob: self._end,
         }
@@ -200,6 +204,10 @@ class BackupRepositories:
         self.loads.append((host.name, _get(found, request.snapshot).contents))
         yield from self._use(host, request.access, TRANSFER_S)
         self._running(host, request.container, request.command)
+
+    def _run_check(self, host: Host, request: RunCheck) -> Steps[str]:
+        yield STEP_S
+        return self.check_output(self._running(host, request.container, request.command))
 
     def _measure(self, host: Host, request: MeasureJob) -> Steps[int]:
         yield 0.0

@@ -174,6 +174,15 @@ class LoadDump(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
+class RunCheck(IoRequest[str]):
+    """Request to run ``command`` in a container, which must succeed. The result is the start of its standard output."""
+
+    job: str
+    container: str
+    command: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class MeasureJob(IoRequest[int]):
     """Request for the percentage that the job's running requests have done, or 0. It is quick and never fails."""
 

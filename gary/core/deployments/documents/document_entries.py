@@ -39,6 +39,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/backups/<node>              the result of the last backup that <node> coordinated
   meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
+  meta/drills/<node>/<source>      the result of the last drill that <node> ran from a copy, or from a backup
   meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
   meta/seeds/<node>                in an external secret: random bytes, from which its tokens are derived
   meta/ranges/<node>/<network>     the address range of a private network of the deployment
@@ -80,6 +81,7 @@ STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
 ADDRESSES = "addresses"
 ADOPTIONS = "adoptions"
 BACKUPS = "backups"
+DRILLS = "drills"
 ENDINGS = "endings"
 FINDINGS = "findings"
 FORMATS = "formats"

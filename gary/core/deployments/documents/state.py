@@ -16,6 +16,7 @@ from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.data.data_findings import DataFinding
+from gary.core.deployments.data.drill_records import DrillRecord
 from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.data.take_over_records import TakeOver, unfinished
@@ -215,6 +216,7 @@ class State:
     receives: tuple[MoveReply, ...] = ()
     groups: tuple[GroupEntry, ...] = ()
     history: Mapping[Generation, HistoryRecord] = field(default_factory=dict)
+    drills: tuple[DrillRecord, ...] = ()
     backups: tuple[BackupRecord, ...] = ()
     restores: tuple[RestoreRecord, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()
