@@ -13,6 +13,7 @@ from gary.core.deployments.health.problems import of_backups
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
+    from gary.core.backups.part_sources import PartSource
     from gary.core.backups.work import BackupWork
 
 
@@ -24,6 +25,8 @@ class BackupManager:
         self._work: dict[DeploymentId, BackupWork] = {}
         self._touched: dict[DeploymentId, None] = {}
         self._is_exiting = False
+        self.drill_sources: dict[DeploymentId, PartSource] = {}
+        """The data of the running drills. Their instances have no backup settings, and so no repository's secret."""
 
     @property
     def copies(self) -> frozenset[str]:
@@ -89,7 +92,8 @@ class BackupManager:
 
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)
-        if deployment in self._work or (held is not None and backup_of(held.state) is not None):
+        is_known = deployment in self._work or deployment in self.drill_sources
+        if is_known or (held is not None and backup_of(held.state) is not None):
             self._touched[deployment] = None
 
     def consider(self) -> None:
@@ -99,10 +103,13 @@ class BackupManager:
         for id in touched:
             deployment = self._node.deployments.get(id)
             backup = None if deployment is None else backup_of(deployment.state)
-            if id in self._work and (backup is None or self._work[id].deployment is not deployment):
+            source = None if deployment is None or deployment.state.is_removed else self.drill_sources.get(id)
+            if id in self._work and (not (backup or source) or self._work[id].deployment is not deployment):
                 self._work.pop(id).drop()
             if deployment is not None and backup is not None:
                 self.work_for(deployment).advance(backup)
+            elif deployment is not None and source is not None:
+                self.work_for(deployment).advance_restore(source)
 
     def work_for(self, deployment: Deployment) -> BackupWork:
         if deployment.id not in self._work:

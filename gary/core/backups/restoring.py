@@ -9,6 +9,7 @@ from functools import partial
 from gary.core.backups.catalog import path_of
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
+from gary.core.backups.part_sources import PartSource
 from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
 from gary.core.deployments.containers.reconciler import promised_container
@@ -17,14 +18,14 @@ from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, Restore
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
-from gary.core.io.backup_requests import LoadDump, RestoreData
+from gary.core.io.backup_requests import LoadDump
 from gary.core.io.data_requests import PrepareCopy, SwitchToCopy
 from gary.core.moves.node_interface import owner_of
 from gary.core.stored.write_queue import After
 from gary.core.tasks import Cancelled, TaskFailed, wait_for
 from gary.identity import Slot
 from gary.runtime.base import ContainerState, Health
-from gary.spec import Backup, BackupPart, PartKind
+from gary.spec import BackupPart, PartKind
 from gossip.backoff import Backoff
 
 RETRY = Backoff(10.0, 600.0)
@@ -53,7 +54,7 @@ class Restorer:
     def progress(self) -> dict[Slot, str]:
         return {} if self.job is None else dict.fromkeys(self._slots, self.job.progress())
 
-    def advance(self, backup: Backup) -> None:
+    def advance(self, source: PartSource) -> None:
         """Record the slots that are done, and begin the next load or download."""
         here, state = self._node, self._deployment.state
         promised = {promise.slot for promise in state.promises_of(here.node)}
@@ -69,7 +70,7 @@ class Restorer:
         for slot, parts in restores.unfinished(state).items():
             dump, is_new = restores.dump_in(parts), slot not in dict(self._record().failed)
             if dump is not None and is_new and slot not in missing and (container := self._healthy_container(slot)):
-                self._start((slot,), partial(self._load, backup, dump, container))
+                self._start((slot,), partial(self._load, source, dump, container))
                 return
         due = {slot: parts for slot, parts in missing.items() if slot in promised - clashing}
         if due and here.clock.now >= self._retry_at:
@@ -77,7 +78,7 @@ class Restorer:
             first = restores.store_of(state, next(iter(due)))
             due = {slot: parts for slot, parts in due.items() if restores.store_of(state, slot) == first}
             parts = {index: part for parts in due.values() for index, part in parts.items()}
-            self._start(tuple(due), partial(self._place, backup, parts))
+            self._start(tuple(due), partial(self._place, source, parts))
 
     def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Awaitable[None]]) -> None:
         here, id = self._node, self._deployment.id
@@ -117,11 +118,11 @@ class Restorer:
         if done and not self._deployment.slot_supervisor.stopped_for_now:
             self._write(replace(self._record(), done=(*self._record().done, *done)))
 
-    async def _place(self, backup: Backup, parts: Mapping[int, BackupPart], job: Job) -> None:
+    async def _place(self, source: PartSource, parts: Mapping[int, BackupPart], job: Job) -> None:
         here, supervisor = self._node, self._deployment.slot_supervisor
         began_at, self._has_switched = here.clock.now, False
         try:
-            set_aside = await self._download_and_switch(job, backup, list(parts.values()))
+            set_aside = await self._download_and_switch(job, source, list(parts.values()))
         except (TaskFailed, Cancelled) as error:
             self._retry_at = here.clock.now + self._retry_s
             if self._has_switched or here.clock.now > began_at + QUICK_S:
@@ -144,9 +145,9 @@ class Restorer:
         kept = f"; the previous data is kept as {', '.join(set_aside)}" if set_aside else ""
         self._tell(f"restored the files of {', '.join(self._slots)}{kept}")
 
-    async def _download_and_switch(self, job: Job, backup: Backup, parts: Sequence[BackupPart]) -> tuple[str, ...]:
+    async def _download_and_switch(self, job: Job, source: PartSource, parts: Sequence[BackupPart]) -> tuple[str, ...]:
         deployment, parts = self._deployment, [part for part in parts if part.kind is not PartKind.DUMP]
-        access, data = job.access(deployment, backup), tuple(map(data_of, parts))
+        data = tuple(map(data_of, parts))
         job.step = restores.RESTORING
         here, supervisor = self._node, deployment.slot_supervisor
         while not (supervisor.have_stopped(self._slots) and are_settled(here, deployment, self._slots)):
@@ -157,7 +158,7 @@ class Restorer:
             return ()
         await job.tasks.io(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
         job.step = "restoring its data from a backup"
-        await job.tasks.io(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
+        await source.fill(job, parts)
         self._has_switched = True
         set_aside = await job.tasks.io(SwitchToCopy(job.id))
         deployment.data_gate.restored(owner.services)
@@ -166,13 +167,13 @@ class Restorer:
             await import_restored(job, group, owner, tuple(found.mount for found in data))
         return set_aside
 
-    async def _load(self, backup: Backup, dump: BackupPart, container: str, job: Job) -> None:
+    async def _load(self, source: PartSource, dump: BackupPart, container: str, job: Job) -> None:
         slot, job.step = dump.name, restores.LOADING
         try:
             await wait_for(self._write, replace(self._record(), loading=slot))
             if not (command := method_of(self._deployment.state, slot).load):
                 raise TaskFailed("the service has no load command")
-            access = job.access(self._deployment, backup)
+            access = source.access(job)
             await job.tasks.io(LoadDump(access, dump.snapshot, path_of(dump), container, command))
         except (TaskFailed, Cancelled) as error:
             if self._is_current:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from gary.core.backups.catalog import BackupName
 from gary.core.backups.coordination import BackupRun
 from gary.core.backups.node_interface import EXITING, BackupNode, Json
+from gary.core.backups.part_sources import OwnRepository, PartSource
 from gary.core.backups.planning import coordinator, obstacle, would_interrupt_start
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
@@ -47,9 +48,19 @@ class BackupWork:
                 task.job.abort(reason)
 
     def advance(self, backup: Backup) -> None:
-        deployment = self.deployment
         if self.slots is not None and self.slots.job.is_running:
             self.slots.check()
+        self.advance_restore(OwnRepository(self.deployment, backup))
+        if self._may_act and (self.run is None or not self.run.job.is_running):
+            self._follow_schedule(backup)
+
+    @property
+    def _may_act(self) -> bool:
+        here, document = self._node, self.deployment.replication
+        return not (here.is_on_hold or here.is_expelled) and document.is_synced and document.is_synced_with_all
+
+    def advance_restore(self, source: PartSource) -> None:
+        deployment = self.deployment
         restore = restore_of(deployment.state)
         if self.restorer is not None and (restore is None or restore.id != self.restorer.restore):
             if self.restorer.job is not None:
@@ -57,16 +68,9 @@ class BackupWork:
             self.restorer = None
         if self._node.is_on_hold:
             self.drop(ON_HOLD)
-            return
-        if self._node.is_expelled or not (
-            deployment.replication.is_synced and deployment.replication.is_synced_with_all
-        ):
-            return
-        if restore is not None:
+        if self._may_act and restore is not None:
             self.restorer = self.restorer or Restorer(self._node, deployment, restore.id)
-            self.restorer.advance(backup)
-        if self.run is None or not self.run.job.is_running:
-            self._follow_schedule(backup)
+            self.restorer.advance(source)
 
     def _follow_schedule(self, backup: Backup) -> None:
         """Begin a backup if one is due. Open a new repository once the application runs, to show errors early."""
