@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -12,12 +12,12 @@ from gary import formats
 from gary import operations as ops
 from gary import spec as specs
 from gary.core.commands import networks, restored_specs, updates
-from gary.core.commands.command import Command, Json, save
+from gary.core.commands.command import Command, Json, deployment_name, save
 from gary.core.commands.deploy import deploy_replication, deploy_warnings
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
-from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
+from gary.core.commands.deployment_lookup import held, still_to_deploy, to_deploy
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.mounts.carry_over import (
     newly_read_data,
@@ -63,6 +63,7 @@ from gary.identity import DeploymentId, Generation, NodeId, Slot, next_clock, se
 from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, Spec, SpecError
+from gary.spec.drills import drill_of
 from gary.spec.external import PREFIX
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, TREE
@@ -88,6 +89,8 @@ _DIGESTS = "the image digests"
 async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
     """Create or update a deployment. An operator can only update the one for which its key is ``granted``."""
     command = await with_external_secrets(here, command, parse_spec(command, granted))
+    if (drill := _drill_to_deploy(here, command, granted)) is not None:
+        return await _deploy_to_drill(here, command, drill)
     spec, is_restore = _spec(here, command, granted), command.operation is ops.RESTORE
     id, spec = here.enrolment.id_of(spec.name), without_hostnames(spec)
     # A restore is not refused. While the original still has the address, the restored application waits for it.
@@ -107,6 +110,8 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
 
     async def store(command: Command) -> tuple[Spec, Json]:
         deployment = still_to_deploy(here, spec.name, granted)
+        if deployment is not None and deployment.state.drill:
+            raise CommandError(ErrorCode.NAME_TAKEN, f"the name {spec.name!r} was just taken by a drill")
         whole = _with_carried_over(here, State() if deployment is None else deployment.state, spec)
         if deployment is None:
             return whole, await _create(here, id, whole, command, seeding, take_over)
@@ -121,6 +126,30 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     if command.has_flag("take_over"):
         answer = {**answer, "take_over": take_over and take_over.to_json()}
     return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
+
+
+def _drill_to_deploy(here: CommandedNode, command: Command, granted: Deployment | None) -> Deployment | None:
+    name = deployment_name(command.arguments)
+    found = held(here, here.enrolment.id_of(name))
+    return still_to_deploy(here, name, granted) if found is not None and found.state.drill else None
+
+
+async def _deploy_to_drill(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """No host is searched for data, because a drill uses only its own."""
+    from gary.core.commands.drill_guard import isolated_change, refusal
+
+    assert deployment.state.drill is not None
+    if command.has_flag("take_over") or command.arguments.get("use_data"):
+        raise refusal(deployment.state.drill, "uses only its own data")
+    given, seeding = without_hostnames(parse_spec(command)), MountPlan()
+    _check_values_included(given)
+    isolated = isolated_change(deployment.state, command.operation, given)
+    spec = await permitted(here, command, deployment, replace(given, networks=()))
+    still_to_deploy(here, spec.name, deployment)
+    spec = await _plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
+    seeding.notes = [f"{spec.name} is a drill, and stays isolated", *isolated.notes]
+    seeding.warnings = [f"{each.service} is left out: {each.reason}" for each in isolated.left_out]
+    return await _write(here, deployment, _with_carried_over(here, deployment.state, spec), command, seeding)
 
 
 async def _plan_data(
@@ -308,11 +337,15 @@ def _spec(here: CommandedNode, command: Command, deployment: Deployment | None =
             message = f"invalid spec: missing the key of the shared network {network.external_name!r}"
             hint = f"use 'gary deploy', or get the key from /v1/deployments/{network.external_name}/network"
             raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
+    _check_values_included(spec)
+    return specs.within(spec, here.upgrade.settled)
+
+
+def _check_values_included(spec: Spec) -> None:
     for file in (file for service in spec.services for file in service.files):
         if file.payload is None and not file.external:
             message = f"invalid spec: missing the value of the {file.kind} {file.name!r}"
             raise CommandError(ErrorCode.BAD_REQUEST, message, "use 'gary deploy', which adds the value to the spec")
-    return specs.within(spec, here.upgrade.settled)
 
 
 async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
@@ -394,7 +427,7 @@ async def _create(
     take_over: TakeOverPlan | None,
 ) -> Json:
     """Create a new deployment, with this node as its first member."""
-    now, spec = here.clock.now, await permitted(here, command, None, spec)
+    spec = await permitted(here, command, None, spec)
     _check_downgrade_possible(here, spec, formats.FIRST, command)
     planned = _planned(here, id, None, spec)
     planned["warnings"] = _warnings(here, spec, None, command, seeding)
@@ -403,19 +436,25 @@ async def _create(
     _plan_replication(here, State(), spec, command, planned, seeding)
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, None, spec)}
+    # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
+    operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
+    document = first_document(here, id, spec, operator, seeding, take_over, command, _hostnames(command))
+    deployment, change = store_new(here, id, document)
+    return await _when_durable(here, deployment, change, planned, command)
+
+
+def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tuple[Deployment, bytes]:
+    """Begin to save a ``first_document``. Return its deployment and its change. Raises ``CommandError``."""
     check_not_expelled(here)
     if here.advertising.is_leaving:
         raise CommandError(
             ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
         )
-    # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
-    operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
-    document = _first_document(here, id, spec, operator, seeding, take_over, command)
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
-    deployment.replication.save(now)
-    here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=spec.name)
-    return await _when_durable(here, deployment, change, planned, command)
+    deployment.replication.save(here.clock.now)
+    here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=deployment.name)
+    return deployment, change
 
 
 def _plan_replication(
@@ -426,7 +465,7 @@ def _plan_replication(
     A restore is never refused, because it may have to run on the only host that is left.
     """
     regroups = command.operation is ops.SCALE and deploy_replication.newly_replicated(state.spec, spec)
-    if command.operation not in (ops.DEPLOY, ops.ROLLBACK) and not regroups:
+    if state.drill or (command.operation not in (ops.DEPLOY, ops.ROLLBACK) and not regroups):
         return
     cluster, old = here.cluster, state.spec
     deploy_replication.check_separate_homes(state, spec)
@@ -459,12 +498,12 @@ def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Com
     warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
     if command.operation not in (ops.SCALE, ops.STOP, ops.START):
         warnings += updates.warnings(None if state is None else state.spec, spec)
-    if command.operation is ops.DEPLOY:
+    if command.operation is ops.DEPLOY and not drill_of(spec):
         warnings += deploy_warnings.failover_warnings(spec, rooms, seeding.waiting)
     return warnings
 
 
-def _first_document(
+def first_document(
     here: CommandedNode,
     id: DeploymentId,
     spec: Spec,
@@ -472,6 +511,7 @@ def _first_document(
     seeding: MountPlan,
     take_over: TakeOverPlan | None,
     command: Command,
+    hostnames: Mapping[Slot, str],
 ) -> Document:
     """Create the document of a new deployment, with its first spec and this node as the only member.
 
@@ -487,7 +527,7 @@ def _first_document(
     add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
-    hostnames = {**(take_over.hostnames if take_over else {}), **_hostnames(command)}
+    hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
     set_hostnames(State(format=format), here.node, hostnames, draft)
     if take_over is not None:
         take_over.record(generation, spec, draft)
@@ -588,6 +628,17 @@ async def _write(
 
 async def permitted(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
     """Return ``spec`` as the sender of ``command`` may deploy or run it. Raises ``CommandError``."""
+    spec = await _within_role(here, command, deployment, spec)
+    if deployment is not None and deployment.state.drill:
+        from gary.core.commands.drill_guard import isolated_change
+
+        return isolated_change(deployment.state, command.operation, spec).spec
+    if drill_of(spec):
+        raise CommandError(ErrorCode.BAD_REQUEST, "invalid spec: the label gary.drill is reserved", "remove the label")
+    return spec
+
+
+async def _within_role(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
     if not (command.operator or command.is_confined or command.operation is ops.RESTORE):
         return spec
     from gary.core.commands import confinement, shared_grants

@@ -43,6 +43,7 @@ from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of,
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 from gary.spec.caches import has_only_anonymous_data
+from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
 from gary.spec.stops import is_stopped
 
@@ -274,6 +275,11 @@ class State:
     def name(self) -> str:
         """The deployment's name, which is the same in all generations."""
         return next((spec.name for spec in self.specs.values()), "")
+
+    @cached_property
+    def drill(self) -> Drill | None:
+        """The drill whose instance this is, also after its removal."""
+        return drill_of(self.before_removal.spec)
 
     @cached_property
     def operators(self) -> Mapping[bytes, Grant]:

@@ -1,0 +1,1 @@
+"""``gary drill``: starts an isolated instance of an application from a copy or a backup, and judges it."""

@@ -1,0 +1,54 @@
+"""Keeps the instance of a drill isolated, whatever a command asks of it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary import operations as ops
+from gary import spec as specs
+from gary.core.deployments.data.restores import restore_of, unfinished
+from gary.core.deployments.documents.state import State
+from gary.core.drills.isolation import Isolated, isolate
+from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
+from gary.spec import Spec, SpecError
+from gary.spec.drills import Drill
+
+_REFUSED = {
+    **dict.fromkeys((ops.BACKUP, ops.BACKUPS, ops.READ_BACKUP, ops.RESTORE), "has no backups"),
+    **dict.fromkeys((ops.MOVE, ops.RELEASE), "stays on its host"),
+    **dict.fromkeys((ops.GRANT, ops.GRANT_ROLE), "has the operators of its original"),
+}
+
+
+def check_operation(operation: ops.Operation, drill: Drill) -> None:
+    """Raise ``CommandError`` if ``operation`` does not apply to the instance of a drill."""
+    if reason := _REFUSED.get(operation):
+        raise refusal(drill, reason)
+
+
+def refusal(drill: Drill, reason: str) -> CommandError:
+    message = f"cannot run the command on {drill.name}: it is a drill of {drill.original}, and {reason}"
+    hint = f"'{shell_command('gary remove {}', drill.name)}' removes the drill and its copy of the data"
+    return CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def checked_isolation(spec: Spec, drill: Drill) -> Isolated:
+    """Like ``isolate``, with the spec as a document stores it. Raises ``CommandError`` if none could store it."""
+    isolated = isolate(spec, drill)
+    if not isolated.spec.services:
+        reasons = "".join(f"; {each.service}: {each.reason}" for each in isolated.left_out)
+        raise CommandError(ErrorCode.REFUSED, f"cannot isolate any service of {drill.original}{reasons}")
+    try:
+        return replace(isolated, spec=specs.decode(specs.encode(isolated.spec)))
+    except SpecError as error:
+        raise CommandError(ErrorCode.REFUSED, f"cannot isolate {drill.original}: {error}") from error
+
+
+def isolated_change(state: State, operation: ops.Operation, spec: Spec) -> Isolated:
+    """Isolate a new ``spec`` for the instance with ``state``. Raises ``CommandError``."""
+    assert state.drill is not None
+    check_operation(operation, state.drill)
+    if unfinished(state):
+        raise refusal(state.drill, "its data is not restored")
+    return checked_isolation(replace(spec, restore=restore_of(state)), state.drill)

@@ -1,0 +1,1 @@
+"""What the instance of a drill may have of its original. No IO."""
