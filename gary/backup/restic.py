@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -86,11 +87,14 @@ class Restic:
                 (work / _FILES[name]).write_text(value.strip() + "\n")
         (work / "passwd").write_text("root:x:0:0::/scratch:/bin/sh\n")  # ssh refuses to run for an unknown user.
 
-    async def snapshots(self, tag: str) -> list[tuple[str, tuple[str, ...]]]:
-        """Return the ID and the tags of each snapshot that has ``tag``."""
+    async def snapshots(self, tag: str) -> list[tuple[str, tuple[str, ...], int]]:
+        """Return the ID, the tags and the Unix time of each snapshot that has ``tag``."""
         output = await self._run("snapshots", "--json", "--no-lock", "--tag", tag, gives_up=True)
         try:
-            return [(str(entry["id"]), tuple(map(str, entry["tags"]))) for entry in json.loads(output) or ()]
+            return [
+                (str(entry["id"]), tuple(map(str, entry["tags"])), _unix_time_s(entry["time"]))
+                for entry in json.loads(output) or ()
+            ]
         except (ValueError, LookupError, TypeError) as error:
             raise DataError("restic printed an invalid list of snapshots") from error
 
@@ -289,6 +293,10 @@ class Restic:
             options = " ".join((f"-E {_SSH_LOG}", *(f"-o {option}" for option in _SSH_OPTIONS)))
             return ["-o", f"sftp.command=ssh -F /dev/null -i /scratch/key {options} -l {user} -p {port} -s {host} sftp"]
         return ["--cacert", "/scratch/ca.pem"] if CERTIFICATE in dict(self._repository.variables) else []
+
+
+def _unix_time_s(text: str) -> int:
+    return max(0, int(datetime.fromisoformat(text).timestamp()))
 
 
 async def _errors_of(process: asyncio.subprocess.Process, *, gives_up: bool) -> list[str]:

@@ -48,6 +48,7 @@ class StoredSnapshot:
     tags: tuple[str, ...]
     contents: Contents = ()
     manifest: bytes = b""
+    time_s: int | None = None
 
 
 @dataclass(eq=False)
@@ -125,7 +126,7 @@ class BackupRepositories:
             if (present := self.repositories.setdefault(_key(host, access), created)) is not created:
                 present.error = "config or key is damaged"
         found = yield from self._use(host, access, OPEN_S)
-        return tuple(Snapshot(id, snapshot.tags) for id, snapshot in found.snapshots.items())
+        return tuple(Snapshot(id, snapshot.tags, snapshot.time_s) for id, snapshot in found.snapshots.items())
 
     def _exists(self, host: Host, request: HasRepository) -> Steps[bool]:
         if _key(host, request.access) not in self.repositories:
@@ -174,7 +175,8 @@ class BackupRepositories:
 
     def _save_manifest(self, host: Host, request: SaveManifest) -> Steps[Saved]:
         found = yield from self._use(host, request.access, OPEN_S)
-        return _add(found, StoredSnapshot(request.tags, manifest=request.manifest))
+        time_s = int(host.wall_offset_s + host.local_s(self._clock.now))
+        return _add(found, StoredSnapshot(request.tags, manifest=request.manifest, time_s=time_s))
 
     def _forget(self, host: Host, request: ForgetSnapshots) -> Steps[None]:
         found = yield from self._use(host, request.access, OPEN_S)

@@ -8,10 +8,12 @@ or counted by retention.
 from __future__ import annotations
 
 import json
+from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
+from itertools import groupby
 
 from gary import spec as specs
 from gary.core.io.backup_requests import Snapshot
@@ -25,6 +27,8 @@ from gary.spec.schedules import periods_of
 
 MANIFEST_FORMAT = 1
 ID_SIZE_BYTES = 4
+GAP_S_MAX = 35 * 86_400
+"""A backup that is dated further after the previous one may come from a clock that has jumped."""
 
 
 class Role(StrEnum):
@@ -35,7 +39,11 @@ class Role(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class BackupName:
-    """The tags that all snapshots of one backup have. ``deployment`` is different in each cluster."""
+    """The tags that all snapshots of one backup have. ``deployment`` is different in each cluster.
+
+    ``started_s`` orders a deployment's backups. It is the Unix time of the start, or higher if an earlier backup has a
+    higher one. So it is not a date.
+    """
 
     id: str
     application: str
@@ -46,15 +54,18 @@ class BackupName:
         named = {"app": self.application, "deployment": self.deployment, "backup": self.id, "started": self.started_s}
         return ("gary", *(f"{key}={value}" for key, value in named.items()), f"role={role}")
 
-    def manifest_tags(self, parts: int, size_bytes: int) -> tuple[str, ...]:
-        return (*self.tags(Role.MANIFEST), f"parts={parts}", f"bytes={size_bytes}")
+    def manifest_tags(self, parts: int, size_bytes: int, date_s: int) -> tuple[str, ...]:
+        return (*self.tags(Role.MANIFEST), f"parts={parts}", f"bytes={size_bytes}", f"date={date_s}")
 
 
 @dataclass(frozen=True, slots=True)
 class CompleteBackup:
+    """``date_s``: the Unix time of its start, on the clock of its coordinator."""
+
     name: BackupName
     manifest: str
     size_bytes: int
+    date_s: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,11 +147,27 @@ def name_of(snapshot: Snapshot) -> BackupName | None:
     return None
 
 
+def _date_s(name: BackupName, manifest: Snapshot) -> int:
+    """Up to Gary 0.16, a manifest has no ``date`` tag, and only restic has recorded the time on the clock."""
+    known = (name.started_s, _number(_tags(manifest).get("date", "")), manifest.time_s)
+    return min(time_s for time_s in known if time_s is not None)
+
+
+def _is_same_deployment(one: BackupName, other: BackupName) -> bool:
+    return (one.deployment, one.application) == (other.deployment, other.application)
+
+
+def ordered_last(new: BackupName, snapshots: Iterable[Snapshot]) -> BackupName:
+    """Return ``new`` with a ``started_s`` above those of its deployment's backups, which a document may not know."""
+    later = (name.started_s + 1 for name in map(name_of, snapshots) if name and _is_same_deployment(name, new))
+    return replace(new, started_s=max((new.started_s, *later)))
+
+
 def complete_backups(snapshots: Sequence[Snapshot]) -> list[CompleteBackup]:
     """Return the complete backups of all applications and clusters, newest first."""
     parts = Counter(name_of(snapshot) for snapshot in snapshots if _tags(snapshot).get("role") == Role.PART)
     found = [
-        CompleteBackup(name, snapshot.id, _number(tags.get("bytes", "")) or 0)
+        CompleteBackup(name, snapshot.id, _number(tags.get("bytes", "")) or 0, _date_s(name, snapshot))
         for snapshot in snapshots
         if (tags := _tags(snapshot)).get("role") == Role.MANIFEST and (name := name_of(snapshot)) is not None
         if (expected := _number(tags.get("parts", ""))) is not None and parts[name] >= expected
@@ -154,34 +181,57 @@ def full_id(snapshots: Iterable[Snapshot], name: BackupName, short: str) -> str:
     return next((snapshot.id for snapshot in matching if name_of(snapshot) == name), "")
 
 
-def kept_backups(newest_first: Sequence[BackupName], keep: Retention) -> set[BackupName]:
-    """Return the backups that ``keep`` keeps. The rules are those of ``restic forget``, in UTC."""
+def kept_backups(dates_s: Mapping[BackupName, int], keep: Retention) -> set[BackupName]:
+    """Return the backups that ``keep`` keeps. ``dates_s`` has the date of each backup, newest first.
+
+    The rules are those of ``restic forget``, in UTC. They are applied to all backups, and again to those with plausible
+    dates. So a backup with a wrong date expires like any other, but does not take another one's place.
+    """
     if keep == Retention():
-        return set(newest_first)
-    kept = set(newest_first[: keep.last])
-    for index, count in enumerate((keep.hourly, keep.daily, keep.weekly, keep.monthly, keep.yearly)):
-        newest: dict[object, BackupName] = {}
-        for name in newest_first:
-            newest.setdefault(periods_of(name.started_s)[index], name)
-        kept.update(list(newest.values())[:count])
-        if count > len(newest):  # A rule with unused slots also keeps the oldest backup.
-            kept.update(newest_first[-1:])
+        return set(dates_s)
+    kept = set(list(dates_s)[: keep.last])
+    for names in (list(dates_s), _plausibly_dated(dates_s)):
+        for index, count in enumerate((keep.hourly, keep.daily, keep.weekly, keep.monthly, keep.yearly)):
+            periods = {name: periods_of(dates_s[name])[index] for name in names}
+            newest = [next(group) for _, group in groupby(names, periods.get)]
+            kept.update(newest[:count])
+            if count > len(newest):  # A rule with unused slots also keeps the oldest backup.
+                kept.update(names[-1:])
     return kept
 
 
-def obsolete_snapshots(snapshots: Sequence[Snapshot], latest: BackupName, keep: Retention) -> tuple[str, ...]:
-    """Return the snapshots to remove now that the backup ``latest`` is complete.
+def _plausibly_dated(dates_s: Mapping[BackupName, int]) -> list[BackupName]:
+    """Return the longest series of backups whose dates agree with their order, newest first (patience sorting).
+
+    The newest is left out after a long gap, because no later backup has confirmed its date yet.
+    """
+    ends: list[BackupName] = []
+    previous: dict[BackupName, list[BackupName]] = {}
+    for name in reversed(list(dates_s)):
+        length = bisect_right(ends, dates_s[name], key=dates_s.__getitem__)
+        previous[name] = [ends[length - 1]] if length else []
+        ends[length : length + 1] = [name]
+    series = ends[-1:]
+    while len(series) < len(ends):
+        series += previous[series[-1]]
+    has_gap = len(series) > 1 and dates_s[series[0]] - dates_s[series[1]] > GAP_S_MAX
+    return series[1:] if has_gap else series
+
+
+def obsolete_snapshots(
+    snapshots: Sequence[Snapshot], latest: BackupName, date_s: int, keep: Retention
+) -> tuple[str, ...]:
+    """Return the snapshots to remove now that the backup ``latest``, dated ``date_s``, is complete.
 
     These are the deployment's expired backups, its first passes, and the remains of its failed backups. A backup that
-    began later is left alone and does not count: it may be in progress, or a host's clock was wrong.
+    began later is left alone and does not count: it may be in progress.
     """
 
     def is_earlier(name: BackupName) -> bool:
-        is_own = (name.deployment, name.application) == (latest.deployment, latest.application)
-        return is_own and name.started_s < latest.started_s
+        return _is_same_deployment(name, latest) and name.started_s < latest.started_s
 
-    earlier = [backup.name for backup in complete_backups(snapshots) if is_earlier(backup.name)]
-    kept = kept_backups([latest, *earlier], keep)
+    earlier = {backup.name: backup.date_s for backup in complete_backups(snapshots) if is_earlier(backup.name)}
+    kept = kept_backups({latest: date_s, **earlier}, keep)
     return tuple(
         snapshot.id
         for snapshot in snapshots

@@ -63,8 +63,9 @@ class BackupRun:
 
     def __init__(self, here: BackupNode, deployment: Deployment, backup: Backup, *, only_opens: bool) -> None:
         last = last_record(deployment.state, backup)
+        self._date_s = int(here.clock.wall_s())
         # Backups are ordered by this time, so it must grow even if this host's clock is behind.
-        started_s = max(int(here.clock.wall_s()), 0 if last is None else last.good_at_s + 1)
+        started_s = max(self._date_s, 0 if last is None else last.good_at_s + 1)
         self.name = BackupName(here.random_hex(catalog.ID_SIZE_BYTES), deployment.name, deployment.id, started_s)
         self.job = Job(here)
         self.only_opens = only_opens
@@ -106,7 +107,7 @@ class BackupRun:
         result = {
             "name": self.name.application,
             "id": self.name.id,
-            "started_at": self.name.started_s,
+            "started_at": self._date_s,
             "repository": self._backup.repository,
             "size_bytes": self._size_bytes,
             "parts": list(map(describe_part, self._manifest.parts)),
@@ -123,10 +124,10 @@ class BackupRun:
         job.step = "opening the repository"
         # Two hosts that create a repository at once corrupt it. All sides of a partition agree on the first node.
         may_create = not self._is_opened and coordinators(state)[:1] == [self._node.node]
-        if not may_create:
-            await job.tasks.io(ListSnapshots(access))
-        elif not await job.tasks.io(HasRepository(access)):
+        if may_create and not await job.tasks.io(HasRepository(access)):
             await create_repository(self._node, job, access)
+        else:
+            self.name = catalog.ordered_last(self.name, await job.tasks.io(ListSnapshots(access)))
         self._is_opened = True
         if self.only_opens:
             return
@@ -227,7 +228,7 @@ class BackupRun:
         parts = tuple(replace(part, snapshot=ids[part.snapshot]) for part in manifest.parts)
         manifest = replace(manifest, parts=parts, content=ids.get(manifest.content, ""))
         self._size_bytes += sum(part.size_bytes for part in parts)
-        tags = self.name.manifest_tags(len(ids), self._size_bytes)
+        tags = self.name.manifest_tags(len(ids), self._size_bytes, self._date_s)
         await self.job.tasks.io(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
         self._manifest = manifest
         return snapshots
@@ -246,7 +247,7 @@ class BackupRun:
         return not self._warning
 
     async def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> None:
-        if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._backup.keep)):
+        if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._date_s, self._backup.keep)):
             return
         if unsaved := unsaved_services(self._state):
             self._warning = f"no old backup was removed, because this one lacks {unsaved[0]}, which is scaled to 0"
@@ -270,15 +271,16 @@ class BackupRun:
         record = replace(record, check=max(record.check, self._check))
         if self._manifest is not None and not failure:
             record = replace(record, good=self.name.id, good_at_s=self.name.started_s, size_bytes=self._size_bytes)
-            record = replace(record, warning=self._warning)
+            record = replace(record, warning=self._warning, good_ahead_s=self.name.started_s - self._date_s)
             message = "; ".join(filter(None, (f"backup {self.name.id} is complete", self._warning)))
             here.events.tell("backup", message, deployment=deployment.name)
         elif failure:
             here.counters["backups_failed"] += 1
             here.events.tell("backup", f"cannot back up: {failure}", deployment=deployment.name)
         if record != last:
-            draft = deployment.document.draft()
-            draft.record_backup(replace(record, node=here.node, at_s=max(now_s, record.at_s + (last is not None))))
+            draft, at_s = deployment.document.draft(), max(now_s, record.at_s + (last is not None))
+            date_s = record.date_s if self.only_opens else now_s  # Opening must not replace a scheduled backup.
+            draft.record_backup(replace(record, node=here.node, at_s=at_s, ahead_s=at_s - date_s))
             deployment.write(draft, here.clock.now)
 
 

@@ -65,7 +65,7 @@ class BackupManager:
             backup = backup_of(work.deployment.state)
             if backup is not None and (record := last_record(work.deployment.state, backup)) is not None:
                 ages.append(age_s(record, now_s))
-                failing += any(of_backups(work.deployment.state, now_s))
+            failing += any(of_backups(work.deployment.state, now_s))
         return int(max(ages)), failing
 
     def highest_check_age_s(self) -> int:

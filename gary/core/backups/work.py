@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import replace
 
 from gary.core.backups.catalog import BackupName
 from gary.core.backups.coordination import BackupRun
@@ -12,9 +13,11 @@ from gary.core.backups.part_sources import OwnRepository, PartSource
 from gary.core.backups.planning import coordinator, obstacle, would_interrupt_start
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
-from gary.core.deployments.data.backup_history import due_at_s, last_record
+from gary.core.deployments.data.backup_history import due_at_s, is_in_future, last_record, repository_hash
+from gary.core.deployments.data.backup_records import BackupRecord
 from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.jobs.scheduled_slots import CLOCK_CHECK_S
 from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy
 from gary.core.trust.hold_texts import ON_HOLD
 from gary.errors import CommandError, ErrorCode
@@ -32,8 +35,6 @@ class BackupWork:
         self.run: BackupRun | None = None
         self.slots: SlotBackup | None = None
         self.restorer: Restorer | None = None
-        self._seen_s = here.clock.wall_s()
-        """When this node first saw backup settings."""
         self._tried_s = 0.0
         """When its last backup ended."""
         self._opened: Backup | None = None
@@ -79,8 +80,11 @@ class BackupWork:
             self._set_timer(math.inf)
             return
         last = last_record(state, backup)
-        due_s = due_at_s(backup, max(self._tried_s, self._seen_s if last is None else last.at_s), now_s)
-        self._set_timer(due_s if due_s > now_s else math.inf)
+        if backup.schedule and (last is None or is_in_future(last.since_s, now_s)):
+            last = self._record_start(backup, last, int(now_s))
+        tried_s = (self._tried_s, now_s if last is None else last.date_s)
+        due_s = max(due_at_s(backup, time_s, now_s) for time_s in tried_s)
+        self._set_timer(due_s)
         if obstacle(state) or would_interrupt_start(state, view):
             return
         if due_s <= now_s:
@@ -90,7 +94,16 @@ class BackupWork:
             if all(holder is not None and is_believed_healthy(holder, view) for holder in holders):
                 self._begin(backup, only_opens=True)
 
+    def _record_start(self, backup: Backup, last: BackupRecord | None, now_s: int) -> BackupRecord:
+        """Record since when backups are expected, so that the first one becomes overdue even if it never begins."""
+        node, draft = self._node.node, self.deployment.document.draft()
+        record = replace(last or BackupRecord(node, repository_hash(backup), now_s, now_s), node=node, since_s=now_s)
+        draft.record_backup(record)
+        self.deployment.write(draft, self._node.clock.now)
+        return record
+
     def _set_timer(self, at_s: float) -> None:
+        """Look again at the Unix time ``at_s``, and regularly in case the clock is set."""
         clock = self._node.clock
 
         def due(now: float) -> None:
@@ -101,17 +114,19 @@ class BackupWork:
             clock.forget(self._timer[0])
             self._timer = None
         if self._timer is None and at_s < math.inf:
-            self._timer = clock.after(max(0.01, at_s - clock.wall_s()), due), at_s
+            wait_s = at_s - clock.wall_s()
+            self._timer = clock.after(max(0.01, wait_s) if 0 < wait_s < CLOCK_CHECK_S else CLOCK_CHECK_S, due), at_s
 
     def _begin(self, backup: Backup, *, only_opens: bool) -> BackupRun:
         def ended() -> None:
-            self._tried_s = self._node.clock.wall_s()
+            if not run.only_opens:
+                self._tried_s = self._node.clock.wall_s()
             self._node.evaluate(self.deployment.id)
 
         self._opened = backup
-        self.run = BackupRun(self._node, self.deployment, backup, only_opens=only_opens)
-        self.run.start(ended)
-        return self.run
+        self.run = run = BackupRun(self._node, self.deployment, backup, only_opens=only_opens)
+        run.start(ended)
+        return run
 
     # Requests from members, including this node. Each is repeated until the work has ended.
 

@@ -74,8 +74,8 @@ def describe_backup(here: CommandedNode, backup: CompleteBackup) -> Json:
     name = backup.name
     return {
         "id": name.id,
-        "started_at": name.started_s,
-        "age_s": max(0, round(here.clock.wall_s() - name.started_s)),
+        "started_at": backup.date_s,
+        "age_s": max(0, round(here.clock.wall_s() - backup.date_s)),
         "size_bytes": backup.size_bytes,
         "cluster": name.deployment[:8],
         "is_from_this_cluster": name.deployment == here.enrolment.id_of(name.application),

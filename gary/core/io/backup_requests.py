@@ -30,10 +30,11 @@ class Access:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A restic snapshot, with its full ID."""
+    """A restic snapshot, with its full ID. ``time_s``: the Unix time on the host that made it."""
 
     id: str
     tags: tuple[str, ...]
+    time_s: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

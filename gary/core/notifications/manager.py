@@ -9,7 +9,9 @@ from itertools import islice
 
 from gary import formats
 from gary import operations as ops
+from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.notifications import application_alerts, host_alerts
 from gary.core.notifications.io_requests import DiskSpace, MeasureDisks, SendMessage
@@ -94,6 +96,8 @@ class NotificationManager:
         self._shared: dict[tuple[NodeId, int], _Rows] = {}
         """The notices that each peer has confirmed since its agent started."""
         self._sharing: set[NodeId] = set()
+        self._last_backups: dict[DeploymentId, tuple[Notice, str]] = {}
+        """The newest notice about each application's backups, and the last complete one when this node got it."""
 
     def set_receivers(self, receivers: Mapping[str, Receiver]) -> None:
         here, stored, self._stored = self._node, self._stored, b""
@@ -201,6 +205,7 @@ class NotificationManager:
             }
         known = {*here.deployments, *(subject.deployment for each in self.deliveries.values() for subject in each.told)}
         self._members = {id: members for id, members in self._members.items() if id in known}
+        self._last_backups = {id: last for id, last in self._last_backups.items() if id in here.deployments}
         self._alerts = {id: found for id, found in self._alerts.items() if id in here.deployments}
 
     # Finding problems
@@ -246,6 +251,8 @@ class NotificationManager:
         if subject.kind == Kind.LOST_DEPLOYMENT:
             return not host_alerts.is_offline(here)
         if deployment is not None:
+            if subject.kind == Kind.BACKUP and self._is_overdue_for_sender(subject, deployment.state):
+                return False
             is_undecided = application_alerts.is_undecided(here.node, deployment.state, subject)
             return self._is_up_to_date(deployment) and not is_undecided
         if subject.deployment:
@@ -255,6 +262,19 @@ class NotificationManager:
         if subject.node in here.cluster.alive:
             return subject.kind != Kind.DISK
         return subject.node in gone
+
+    def _is_overdue_for_sender(self, subject: Subject, state: State) -> bool:
+        """Whether the backup is overdue by the clock of the node that reported it, and none has completed since.
+
+        Otherwise two nodes whose clocks differ would report its beginning and its end in turns.
+        """
+        if (backup := backup_of(state)) is None:
+            return False
+        notice = max(each.told[subject] for each in self.deliveries.values() if subject in each.told)
+        current = notice, "" if (record := last_record(state, backup)) is None else record.good
+        if (first := self._last_backups.get(subject.deployment)) is None or first[0] != notice:
+            first = self._last_backups[subject.deployment] = current
+        return bool(notice.title) and first == current and is_overdue(state, backup, max(0.0, notice.at_s))
 
     def _measure_disks(self) -> None:
         def measured(disks: Sequence[DiskSpace] | None) -> None:

@@ -239,6 +239,7 @@ async def test_sftp_uses_only_the_key_and_the_known_hosts_of_the_secret(
         await here.ask(ListSnapshots(trusting("server"), True))
         saved = await here.ask(await saving(here, trusting("server"), Reading.LIVE))
         (listed,) = await here.ask(ListSnapshots(trusting("server")))
+        assert listed.time_s == pytest.approx(time.time(), abs=600)
         assert listed.id.startswith(saved.snapshot)
         await here.ask(ForgetSnapshots(trusting("server"), (listed.id,)))
         assert await here.ask(ListSnapshots(trusting("server"))) == ()

@@ -40,7 +40,7 @@ def name(started_s: int, application: str = "shop", deployment: str = "here") ->
 
 def snapshots(of: BackupName, *, parts: int = 2, has_manifest: bool = True) -> list[Snapshot]:
     found = [Snapshot(f"{of} part {index}", of.tags(Role.PART)) for index in range(parts)]
-    return [*found, Snapshot(f"{of} manifest", of.manifest_tags(2, 0))] if has_manifest else found
+    return [*found, Snapshot(f"{of} manifest", of.manifest_tags(2, 0, of.started_s))] if has_manifest else found
 
 
 def test_only_a_backup_with_its_manifest_and_all_parts_is_complete() -> None:
@@ -53,7 +53,8 @@ def test_retention_follows_restics_rules() -> None:
     every_12_hours = [name(MONDAY + 8 * DAY - index * 12 * HOUR) for index in range(20)]
 
     def kept(**counts: int) -> list[int]:
-        return sorted(map(every_12_hours.index, catalog.kept_backups(every_12_hours, Retention(**counts))))
+        dates_s = {each: each.started_s for each in every_12_hours}
+        return sorted(map(every_12_hours.index, catalog.kept_backups(dates_s, Retention(**counts))))
 
     assert (kept(last=2), kept(hourly=3), kept(daily=3)) == ([0, 1], [0, 1, 2], [0, 1, 3])
     assert (kept(weekly=5), kept(monthly=5), kept(yearly=5, last=2)) == ([0, 3, 17, 19], [0, 11, 19], [0, 1, 19])
@@ -61,11 +62,30 @@ def test_retention_follows_restics_rules() -> None:
     assert kept() == list(range(20))
 
 
+@given(
+    st.integers(3, 15),
+    st.integers(-19_000, -40) | st.integers(40, 19_000),
+    st.builds(Retention, st.just(0), *[st.integers(2, 3)] * 5),
+)
+def test_a_backup_with_a_wrong_date_displaces_no_other(night: int, error_days: int, keep: Retention) -> None:
+    def add(dates_s: dict[BackupName, int], number: int, day: int) -> dict[BackupName, int]:
+        dates_s = {name(number): MONDAY + day * DAY, **dates_s}
+        kept = catalog.kept_backups(dates_s, keep)
+        return {each: date_s for each, date_s in dates_s.items() if each in kept}
+
+    right, mixed = {}, {}
+    for day in range(20):
+        right = right if day == night else add(right, day, day)
+        mixed = add(mixed, day, day + error_days * (day == night))
+        assert right.keys() <= mixed.keys()
+        assert name(day) in mixed
+
+
 def test_incomplete_backups_are_removed_and_do_not_displace_a_complete_one() -> None:
     good, failed, later = snapshots(name(1)), snapshots(name(2), has_manifest=False), snapshots(name(9))
     first_pass = Snapshot("first", name(3).tags(Role.FIRST_PASS))
     found = [*good, *failed, first_pass, *snapshots(name(3), has_manifest=False), *later]
-    assert catalog.obsolete_snapshots(found, name(3), Retention(last=2)) == (*(item.id for item in failed), "first")
+    assert catalog.obsolete_snapshots(found, name(3), 3, Retention(last=2)) == (*(item.id for item in failed), "first")
 
 
 @given(
@@ -79,7 +99,7 @@ def test_retention_spares_the_latest_backup_and_all_that_are_not_its_own(
     latest = name(91 * DAY, "shop", "a")
     found = [snapshot for backup in {latest, *names} for snapshot in snapshots(backup)]
     found += [Snapshot("other", tuple(tags)) for tags in other_tags]
-    removed = set(catalog.obsolete_snapshots(found, latest, keep))
+    removed = set(catalog.obsolete_snapshots(found, latest, latest.started_s, keep))
     for backup in {catalog.name_of(snapshot) for snapshot in found if snapshot.id in removed}:
         assert backup is not None
         assert (backup.application, backup.deployment, backup == latest) == ("shop", "a", False)
@@ -109,10 +129,14 @@ def test_any_record_is_decoded_or_refused(fields: object) -> None:
 
 
 @given(values)
-def test_the_check_is_an_optional_last_field_of_a_record(other: object) -> None:
+def test_the_check_and_the_dates_are_optional_last_fields_of_a_record(other: object) -> None:
     record = BackupRecord("0" * 32, "hash", 1, 2, check=RepositoryCheck(4, 3, 2, "pack 07"))
-    *older, check = encode_backup(record)
-    assert decode_backup(record.node, [*older, check, other]) == record
+    *older, check, ahead = encode_backup(record)
+    assert (
+        decode_backup(record.node, [*older, check, ahead, other])
+        == decode_backup(record.node, [*older, check])
+        == record
+    )
     assert decode_backup(record.node, older) == replace(record, check=RepositoryCheck())
     assert replace(decode_backup(record.node, [*older, other]), check=record.check) == record
 

@@ -27,7 +27,7 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
         check = {"started_at": record.check.at_s, "age_s": age, "damage": record.check.damage}
     if record is not None and record.good:
         age = round(age_s(record, now_s))
-        good = {"id": record.good, "started_at": record.good_at_s, "age_s": age, "size_bytes": record.size_bytes}
+        good = {"id": record.good, "started_at": record.good_date_s, "age_s": age, "size_bytes": record.size_bytes}
     status = {
         "repository": backup.repository,
         "schedule": backup.schedule,
@@ -36,7 +36,7 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
         "next_at": None if next_s == math.inf else int(next_s),
         "last": good,
         "check": check,
-        "is_overdue": record is not None and is_overdue(backup, record, now_s),
+        "is_overdue": is_overdue(state, backup, now_s),
         "failure": "" if record is None else record.failure,
         "warning": "" if record is None else record.warning,
     }

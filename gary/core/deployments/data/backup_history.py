@@ -28,16 +28,22 @@ def last_record(state: State, backup: Backup) -> BackupRecord | None:
     found = [record for record in state.backups if record.repository == repository_hash(backup)]
     if not found:
         return None
-    good = max(found, key=lambda record: (record.good_at_s, record.good))
+    good = max(found, key=lambda record: (record.good_at_s, record.good, record.good_ahead_s))
     return replace(
         max(found, key=lambda record: (record.at_s, record.node)),
         since_s=min(record.since_s for record in found),
         is_opened=any(record.is_opened for record in found),
         good=good.good,
         good_at_s=good.good_at_s,
+        good_ahead_s=good.good_ahead_s,
         size_bytes=good.size_bytes,
         check=max(record.check for record in found),
     )
+
+
+def is_in_future(time_s: float, now_s: float) -> bool:
+    """Whether a recorded time shows that its clock was wrong, or that this host's is."""
+    return time_s > now_s + CATCH_UP_S
 
 
 def due_at_s(backup: Backup, tried_at_s: float, now_s: float) -> float:
@@ -45,13 +51,13 @@ def due_at_s(backup: Backup, tried_at_s: float, now_s: float) -> float:
     if not backup.schedule or backup.is_paused:
         return math.inf
     # An attempt that is dated far in the future, by a host with a wrong clock, must not suspend the schedule.
-    tried_at_s = tried_at_s if tried_at_s <= now_s + CATCH_UP_S else 0
+    tried_at_s = 0 if is_in_future(tried_at_s, now_s) else tried_at_s
     return due_time_s(backup.schedule, backup.timezone, tried_at_s, now_s)
 
 
 def age_s(record: BackupRecord, now_s: float) -> float:
     """Return the age of the last complete backup. If there is none, count from the first attempt."""
-    return max(0.0, now_s - (record.good_at_s or record.since_s))
+    return max(0.0, now_s - (record.good_date_s if record.good else record.since_s))
 
 
 def check_age_s(record: BackupRecord, now_s: float) -> float:
@@ -59,7 +65,20 @@ def check_age_s(record: BackupRecord, now_s: float) -> float:
     return max(0.0, now_s - (record.check.at_s or record.since_s))
 
 
-def is_overdue(backup: Backup, record: BackupRecord, now_s: float) -> bool:
-    if not backup.schedule or backup.is_paused:
+def expects_backups(state: State) -> bool:
+    """Whether the application has a backup schedule, even a paused one, and an operator has not stopped it."""
+    is_stopped = bool(state.stopped_services) and not any(service.replicas for service in state.services.values())
+    return (backup := backup_of(state)) is not None and bool(backup.schedule) and not is_stopped
+
+
+def is_overdue(state: State, backup: Backup, now_s: float) -> bool:
+    """Whether a scheduled backup is missing. A last backup with a date in the future may have any age, so it is too."""
+    if state.effective is None or not expects_backups(state):
         return False
-    return now_s > next_time_s(backup.schedule, record.good_at_s or record.since_s, backup.timezone) + OVERDUE_S
+    if (record := last_record(state, backup)) is None:
+        since_s = min(state.effective.wall_s, int(now_s))
+    elif is_in_future(record.good_date_s, now_s):
+        return True
+    else:
+        since_s = record.good_date_s if record.good else record.since_s
+    return now_s > next_time_s(backup.schedule, since_s, backup.timezone) + OVERDUE_S

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gary.identity import NodeId, Slot, is_node_id
 
@@ -28,9 +28,11 @@ class BackupRecord:
     """What a node knew when the last backup that it coordinated ended. Times are Unix time.
 
     - ``repository``: a hash of the repository's address. ``is_opened``: the repository has existed.
-    - ``since_s``, ``at_s``: the end of the first and of the last attempt with this repository.
+    - ``since_s``, ``at_s``: when backups to this repository began, and when the last attempt ended.
     - ``good``, ``good_at_s``, ``size_bytes``: the last complete backup, if any.
     - ``failure``: why the last attempt failed. ``warning``: why it could not check or remove old backups.
+    - ``ahead_s``, ``good_ahead_s``: how far ``at_s`` and ``good_at_s`` were ahead of the clock. Those two order the
+      records, so they grow even if a clock is set back.
     """
 
     node: NodeId
@@ -44,6 +46,16 @@ class BackupRecord:
     failure: str = ""
     warning: str = ""
     check: RepositoryCheck = RepositoryCheck()
+    ahead_s: int = 0
+    good_ahead_s: int = 0
+
+    @property
+    def date_s(self) -> int:
+        return self.at_s - self.ahead_s
+
+    @property
+    def good_date_s(self) -> int:
+        return self.good_at_s - self.good_ahead_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +82,8 @@ def encode_backup(record: BackupRecord) -> list[object]:
     good = [record.good, record.good_at_s, record.size_bytes]
     reasons = [record.failure[:REASON_LENGTH_MAX], record.warning[:REASON_LENGTH_MAX]]
     check = [record.check.number, record.check.passed, record.check.at_s, record.check.damage[:REASON_LENGTH_MAX]]
-    return [record.repository, record.since_s, record.at_s, record.is_opened, *good, *reasons, check]
+    ahead = [record.ahead_s, record.good_ahead_s]
+    return [record.repository, record.since_s, record.at_s, record.is_opened, *good, *reasons, check, ahead]
 
 
 def decode_backup(node: str, fields: object) -> BackupRecord:
@@ -88,9 +101,10 @@ def decode_backup(node: str, fields: object) -> BackupRecord:
             str(warning),
             *rest,
         ] if is_node_id(node) and all(0 <= time_s < 2**36 for time_s in (since_s, at_s, good_at_s)):
-            return BackupRecord(
+            record = BackupRecord(
                 node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning, _check(rest)
             )
+            return _with_dates(record, rest[1:])
     raise ValueError("invalid record of a backup")
 
 
@@ -101,6 +115,13 @@ def _check(trailing: Sequence[object]) -> RepositoryCheck:
         ):
             return RepositoryCheck(number, passed, at_s, damage)
     return RepositoryCheck()  # Gary 0.14 makes no checks.
+
+
+def _with_dates(record: BackupRecord, trailing: Sequence[object]) -> BackupRecord:
+    match trailing:
+        case [[int(ahead_s), int(good_s), *_], *_] if 0 <= ahead_s <= record.at_s and 0 <= good_s <= record.good_at_s:
+            return replace(record, ahead_s=ahead_s, good_ahead_s=good_s)
+    return record  # Gary 0.16 does not write them.
 
 
 def encode_restore(record: RestoreRecord) -> list[object]:

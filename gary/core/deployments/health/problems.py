@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass
 from functools import partial
 
-from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
+from gary.core.deployments.data.backup_history import backup_of, is_in_future, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.health.zone_risks import zone_risks
@@ -399,13 +399,20 @@ def _of_copies(state: State, group: GroupHealth, name: str, names: Naming) -> It
 
 
 def of_backups(state: State, now_s: float) -> Iterator[Problem]:
-    if (backup := backup_of(state)) is None or (record := last_record(state, backup)) is None:
+    if (backup := backup_of(state)) is None:
         return
     name, run = f"the backup of {state.name}", shell_command("run: gary backup {}", state.name)
-    if failure := record.failure or record.check.damage:
+    record = last_record(state, backup)
+    if record is not None and (failure := record.failure or record.check.damage):
         yield Problem("", ProblemCode.BACKUP_FAILED, failure, f"fix that, and {run}", f"{name} failed")
-    elif is_overdue(backup, record, now_s):
+    elif is_overdue(state, backup, now_s):
         cause = "the scheduled backup has not completed"
+        if backup.is_paused:
+            cause = "a restore has paused the scheduled backups"
+            run = "deploy the application again, once its original no longer runs elsewhere"
+        elif record is not None and is_in_future(record.good_date_s, now_s):
+            cause = "the last backup is dated ahead of this host's clock, so its age is unknown"
+            run = f"check the clocks of the hosts, and {run}"
         yield Problem("", ProblemCode.BACKUP_OVERDUE, cause, run, f"{name} is overdue")
 
 
