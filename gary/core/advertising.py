@@ -204,6 +204,7 @@ class Advertising:
             unreachable=self.conditions.unreachable,
             paths=self.conditions.paths,
             has_drain_failed=self._has_drain_failed(),
+            drills=tuple(sorted(id for id, each in self._deployments.items() if each.state.drill)),
         )
 
     def publish_soon(self) -> None:

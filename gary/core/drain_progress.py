@@ -27,11 +27,16 @@ class LocalSlot:
         return f"{self.application}/{self.slot}"
 
 
+def _without_drills(deployments: Iterable[Deployment]) -> list[Deployment]:
+    """A drill neither moves nor has data that an operator must keep."""
+    return sorted((each for each in deployments if not each.state.drill), key=lambda each: each.name)
+
+
 def staying_slots(deployments: Iterable[Deployment]) -> list[LocalSlot]:
     """Return the stateful slots that a drain leaves on this node, by application, whether they run or not."""
     return [
         LocalSlot(deployment, slot)
-        for deployment in sorted(deployments, key=lambda deployment: deployment.name)
+        for deployment in _without_drills(deployments)
         for slot in deployment.handover.staying_slots(deployment.state)
     ]
 
@@ -42,7 +47,7 @@ def unfinished_slots(deployments: Iterable[Deployment], node: NodeId) -> list[Lo
     A container that has completed is not waited for, because nothing is lost if its host goes down.
     """
     found = []
-    for deployment in sorted(deployments, key=lambda deployment: deployment.name):
+    for deployment in _without_drills(deployments):
         state, handover = deployment.state, deployment.handover
         own = state.promises_of(node)
         containers = deployment.slot_supervisor.containers()
@@ -64,7 +69,7 @@ def has_unmoved_replicas(deployments: Iterable[Deployment], node: NodeId) -> boo
         promise.yielding
         and promise.reason_code is not ReasonCode.COMPLETED
         and not deployment.handover.is_stateful(deployment.state, promise.slot)
-        for deployment in deployments
+        for deployment in _without_drills(deployments)
         for promise in deployment.state.promises_of(node)
     )
 

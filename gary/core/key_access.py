@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.trust.ledger_entries import ClusterGrant, OperatorAdmission
 from gary.roles import Role, has_expired
+from gary.spec.drills import Drill, digest, drill_name
 
 if TYPE_CHECKING:
     from gary.core.clock import Clock
@@ -19,9 +20,15 @@ RECHECK_S_MAX = 3600.0
 
 
 class KeyAccess:
-    """The one place that judges grants. It calls ``expired`` when a grant that it has returned may have expired."""
+    """The one place that judges grants. It calls ``expired`` when a grant that it has returned may have expired.
 
-    def __init__(self, standing: TrustState, clock: Clock, expired: Callable[[], None]) -> None:
+    ``state_of`` returns the state of this node's deployment with a name.
+    """
+
+    def __init__(
+        self, standing: TrustState, clock: Clock, expired: Callable[[], None], state_of: Callable[[str], State | None]
+    ) -> None:
+        self._state_of = state_of
         self._standing = standing
         self._clock = clock
         self._expired = expired
@@ -41,10 +48,26 @@ class KeyAccess:
         return best
 
     def all_grants(self, key: bytes, state: State | None) -> Iterable[Grant | ClusterGrant]:
-        """Yield the key's grants that are not revoked. They may have expired."""
+        """Yield the key's grants that are not revoked. They may have expired.
+
+        A drill has the admins of its original. It may have data and secrets from a backup, which no other key can read.
+        """
+        if state is not None and state.drill is not None:
+            grants = self.all_grants(key, self._original_of(state.drill))
+            yield from (grant for grant in grants if grant.role is Role.ADMIN)
+            return
         if state is not None and key in state.operators and key not in self._standing.ledger.banned:
             yield state.operators[key]
         yield from (each for each in self._standing.ledger.operators.get(key, ()) if isinstance(each, ClusterGrant))
+
+    def _original_of(self, drill: Drill) -> State | None:
+        state = self._state_of(drill.original)
+        return state if state is not None and drill.instance in map(digest, state.instances) else None
+
+    def is_needed_by_drill(self, state: State) -> bool:
+        """Whether a drill on this node takes its grants from the deployment."""
+        instance = self._state_of(drill_name(state.name))
+        return instance is not None and instance.drill is not None
 
     def banned_in(self, state: State) -> list[bytes]:
         """Return the keys that are revoked everywhere, but that the deployment still lists."""

@@ -130,6 +130,8 @@ class Losses:
 
     def advertised(self, node: NodeId, ids: tuple[DeploymentId, ...]) -> None:
         here = self._node
+        if ids and (profile := here.cluster.profile(node)) is not None and profile.drills:
+            ids = tuple(id for id in ids if id not in profile.drills)
         if not (ids or node in self.hosts) or node not in here.cluster.alive:
             return
         before = set(self.hosts.pop(node).deployments if node in self.hosts else ())

@@ -31,6 +31,7 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
+from gary.core.deployments.documents.state import State
 from gary.core.drain_progress import has_unmoved_replicas
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
@@ -163,7 +164,7 @@ class Node:
         self.requests = Requests(
             self.outbox.send, self.next_number, self.clock.after, lambda node: self.cluster.round_trip_s([node])
         )
-        self.key_access = KeyAccess(self.standing, self.clock, self.check_access)
+        self.key_access = KeyAccess(self.standing, self.clock, self.check_access, self._state_of)
         self.commands = Commands(self)
         self.tasks = Tasks(self.node, self.clock, self.questions, self.requests, self.commands.run_here)
         self.log_readers: dict[int, LogReader] = {}
@@ -397,6 +398,10 @@ class Node:
         self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
         self.members_changed(node, NodeChange.WENT)
+
+    def _state_of(self, name: str) -> State | None:
+        deployment = self.deployments.get(self.enrolment.id_of(name))
+        return None if deployment is None else deployment.state
 
     def check_access(self) -> None:
         """End the commands and transfers that are no longer permitted after an expulsion, revocation or expiry."""

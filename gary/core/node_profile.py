@@ -29,7 +29,7 @@ EXACT_CONTAINERS = 8
 PROTOCOL = 1
 UNREACHABLE_MAX = 128
 _PROFILES_REMEMBERED_MAX = 2048
-_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), (), (), False)
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), (), (), False, ())
 """Defaults for the fields that older Gary versions do not send."""
 
 
@@ -57,6 +57,7 @@ class Profile:
     - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.14.
     - ``faults``, ``unreachable``, ``paths``: see ``Conditions``. Sent since Gary 0.15.
     - ``has_drain_failed``: ``gary drain`` has ended, and replicas still wait to move away. Sent since Gary 0.17.
+    - ``drills``: those of the node's deployments that are drills, whose loss is no problem. Sent since Gary 0.17.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
@@ -82,6 +83,7 @@ class Profile:
     unreachable: tuple[NodeId, ...] = ()
     paths: PathReport = NO_REPORT
     has_drain_failed: bool = False
+    drills: tuple[DeploymentId, ...] = ()
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -117,6 +119,7 @@ def encode_profile(profile: Profile) -> bytes:
         list(map(bytes.fromhex, profile.unreachable[:UNREACHABLE_MAX])),
         encode_report(profile.paths),
         profile.has_drain_failed,
+        list(map(bytes.fromhex, profile.drills)),
     ]
     while optional and not optional[-1]:
         optional.pop()
@@ -149,11 +152,10 @@ def decode_profile(body: bytes) -> Profile | None:
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:21]
-        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths, has_drain_failed = (
-            *later,
-            *_DEFAULTS[len(later) :],
-        )
+        later: list[Any] = fields[11:22]
+        later = [*later, *_DEFAULTS[len(later) :]]
+        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths = later[:9]
+        has_drain_failed, drills = later[9:]
         return Profile(
             str(name)[:64],
             key,
@@ -176,6 +178,7 @@ def decode_profile(body: bytes) -> Profile | None:
             tuple(bytes.hex(node) for node in unreachable[:UNREACHABLE_MAX]),
             decode_report(paths),
             has_drain_failed is True,
+            tuple(map(bytes.hex, drills)),
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

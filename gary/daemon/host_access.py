@@ -27,7 +27,8 @@ from gary.daemon import engine_sockets
 from gary.mounts.directories import MountDirs
 from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_names
 from gary.runtime.errors import StartRefused
-from gary.spec import Service
+from gary.spec import Service, Spec
+from gary.spec.drills import drill_of
 from gary.spec.host_data import APPLICATIONS_DIRECTORY, application_directory, is_application_path, is_within
 
 _GPU_HOOK = "nvidia-container-runtime-hook"
@@ -69,6 +70,10 @@ async def check_paths(policy: Policy, application: str, service: Service, own: M
     """Prepare for the bind mounts of a container, and raise ``StartRefused`` if ``check_links`` refuses one."""
     if (strictest := Policy((ALL,)) if service.is_confined else policy).declines:
         await asyncio.to_thread(check_links, strictest, service, own, application)
+    if drill := drill_of(Spec(application, (service,))):
+        from gary.daemon.drill_paths import check_drill_paths
+
+        await asyncio.to_thread(check_drill_paths, drill, service, own)
     if any(map(is_application_path, host_paths(service))):
         await asyncio.to_thread(close_applications_directory)
 

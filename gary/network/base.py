@@ -154,6 +154,7 @@ class PrivateNetwork:
     - ``clients``: the containers on this host.
     - ``ingress``: the host ports that are forwarded into this network.
     - ``hosts``: each container's address and canonical name, for reverse DNS. That name is also in ``names``.
+    - ``is_isolated``: an internal network whose containers cannot connect to their host either.
     """
 
     id: str
@@ -165,6 +166,7 @@ class PrivateNetwork:
     clients: tuple[Client, ...] = ()
     ingress: tuple[Ingress, ...] = ()
     hosts: tuple[tuple[str, str], ...] = ()
+    is_isolated: bool = False
 
 
 @dataclass(frozen=True, slots=True)

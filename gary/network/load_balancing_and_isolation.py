@@ -12,7 +12,7 @@ from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
-from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source
+from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source, router_veth
 
 DNS_PORT: Final = 53
 _DETOURED: Final = 1
@@ -39,6 +39,7 @@ table ip gary {{
     }}
     chain passing {{
         type filter hook forward priority filter; policy drop;
+        {forged}
         {passing}
     }}
     chain leaving {{
@@ -47,6 +48,7 @@ table ip gary {{
     }}
     chain asking {{
         type filter hook input priority filter; policy drop;
+        {forged}
         udp dport {port} update @askers {{ ip saddr limit rate over 5000/second burst 2048 packets }} counter drop
         ct state established,related accept
         iifname {host} meta l4proto tcp reject with tcp reset
@@ -88,6 +90,11 @@ def ruleset(wanted: Wanted) -> str:
         ),
         passing=_rules(_forward_rules(wanted, [address.address for address in virtual if not address.replicas])),
         leaving=_rules(_postrouting_rules(wanted.networks)),
+        forged=_rules(
+            f'iifname "{router_veth(network.id)}" ip saddr != {network.addresses} drop'
+            for network in wanted.networks
+            if network.is_isolated
+        ),
         port=DNS_PORT,
         host=HOST_VETH,
         detour_mark=DETOUR_MARK,

@@ -188,6 +188,8 @@ class Operator:
             from gary.core.client.image_volumes import with_image_volumes
 
             spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
+        if resolved.get("is_drill"):  # It gets networks of its own, so it needs no shared one and takes no domain.
+            spec = {**spec, "networks": [each for each in spec.get("networks", ()) if not each.get("external_name")]}
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
         _check_domains(spec, present)
         if cargo.preview and resolved.get("has_failover") and not is_dry_run:
@@ -537,6 +539,11 @@ class Operator:
         watchwords = [own.application.watchword, self.shared_credential("").application.watchword]
         if may_be_shared:
             watchwords.append(own.derived(name or reported_name).watchword)
+        if isinstance(original := answer.get("drill_of"), str):
+            from gary.spec.drills import drill_name
+
+            if drill_name(original) == reported_name:
+                watchwords.append(self.shared_credential(original).application.watchword)
         if answer.get("watchword") not in watchwords or (name and reported_name != name):
             message = (
                 f"{holder.name} claims to have the deployment, but does not know the verification secret for your key"

@@ -55,6 +55,7 @@ async def leave(here: CommandedNode, command: Command) -> Json:
     else:
         here.events.tell("leave", "moving this node's replicas to other nodes")
         _announce_copies(here, command.responder)
+        _remove_drills(here, command.responder)
     try:
         await _wait_until_empty(here, command, handovers)
     except (CommandError, Cancelled):
@@ -75,6 +76,16 @@ async def _wait_until_empty(here: CommandedNode, command: Command, handovers: di
         if remaining != shown:
             command.responder.item({"message": (shown := remaining)})
         await here.tasks.sleep(POLL_S)
+
+
+def _remove_drills(here: CommandedNode, responder: Responder) -> None:
+    for deployment in [each for each in here.deployments.values() if each.state.drill and each.state.instances]:
+        responder.item({"message": f"removing the drill {deployment.name}"})
+        draft = deployment.document.draft()
+        for instance in sorted(deployment.state.instances):
+            draft.remove(instance)
+        deployment.write(draft, here.clock.now)
+        here.evaluate(deployment.id)
 
 
 def _announce_copies(here: CommandedNode, responder: Responder) -> None:
@@ -102,8 +113,9 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | N
     there are such replicas without ``--abandon-data``, or if a group needs this node.
     """
     handovers: dict[Group, Move | None] = {}
+    applications = [each for each in here.deployments.values() if not each.state.drill]
     if not command.has_flag("abandon_data"):
-        check_no_data_left_behind(here.deployments.values(), here.node)
+        check_no_data_left_behind(applications, here.node)
         check_may_leave(here, abandons_data=False)
         return handovers
     _check_still_home(here)
@@ -111,7 +123,7 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | N
     for group in here.replicator.all_groups():
         if group.local.voter.is_home and group.local.spec is not None and (holder := _holder_for(group)):
             handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is Stage.READY else None
-    for deployment in here.deployments.values():
+    for deployment in applications:
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
         _abandon(here, deployment, set(slots_with_data_on(deployment, here.node)) - moving)
     return handovers

@@ -43,12 +43,13 @@ async def read_request(here: CommandedNode, command: Command, deployment: Deploy
     spec, networks = state.spec, tuple[Network, ...]()
     if spec is not None and command["spec"] is not None:
         given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
-        given, networks = with_planned_sources(here, command, state, given), given.networks
+        given = with_planned_sources(here, command, state, given)
         # The file's other services are not used, so they need no permission.
         others = (each for each in spec.services if each.name != name and given.service(name))
         services = (*others, *filter(None, [given.service(name)]))
-        whole = replace(spec, services=services, networks=networks, unread=given.unread)
+        whole = replace(spec, services=services, networks=given.networks, unread=given.unread)
         spec = await permitted(here, command, deployment, whole) if services else given
+        networks = spec.networks
     state, view = deployment.state, deployment.view()
     if spec is None or (service := spec.service(name)) is None:
         message, hint = f"no such service {name!r} in {state.name}", f"its services are {listed(list(state.services))}"

@@ -179,7 +179,8 @@ async def hello(here: CommandedNode, command: Command, deployment: Deployment) -
     """
     best = here.key_access.grant(command.operator, deployment.state)
     assert best is not None
-    return {"name": deployment.name, "watchword": best.watchword}
+    answer, drill = {"name": deployment.name, "watchword": best.watchword}, deployment.state.drill
+    return answer if drill is None else {**answer, "drill_of": drill.original}
 
 
 def _check_grant_limits(deployment: Deployment, key: bytes) -> None:

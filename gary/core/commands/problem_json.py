@@ -38,6 +38,7 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
         "converged": converged,
         "problems": [problem.to_json(names) for problem in degrading[:PROBLEMS_MAX]],
         "other_problems": [problem.to_json(names) for problem in others[:PROBLEMS_MAX]],
+        **({"is_drill": True} if state.drill else {}),
     }
 
 
@@ -69,7 +70,7 @@ def problem_gauges(here: CommandedNode) -> dict[str, Counter[Labels]]:
         return {(("host", names(each.node) if each.node else ""), ("cause", str(each.code))) for each in found}
 
     degrading, others = Counter[Labels](), Counter[Labels]()
-    for deployment in (each for each in here.deployments.values() if each.state.effective is not None):
+    for deployment in (each for each in here.deployments.values() if each.state.effective and not each.state.drill):
         found, names = _problems(here, deployment), _names(here, deployment)
         degrading.update(labels((each for each in found if each.degrades), names))
         others.update(labels((each for each in found if not each.degrades), names))

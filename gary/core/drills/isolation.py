@@ -16,7 +16,7 @@ from gary.core.drills.own_mounts import OwnMounts
 from gary.core.host.host_policy import host_use
 from gary.identity import Slot, index_of, service_of
 from gary.spec.drills import Drill, digest
-from gary.spec.host_data import has_home, host_sources, is_anonymous, sharing, source_of, sources
+from gary.spec.host_data import has_home, host_sources, is_anonymous, sharing, source_of, sources, written_data
 from gary.spec.limits import HOST_NAME
 from gary.spec.model import (
     Alias,
@@ -35,10 +35,10 @@ from gary.spec.templates import TEMPLATE
 KEPT: Final = (
     *("name", "image", "pin", "edition", "pull_policy", "platform", "command", "entrypoint", "environment", "user"),
     *("working_dir", "group_add", "init", "tty", "stdin_open", "read_only", "post_start", "pre_stop", "backup"),
-    *("cap_add", "cap_drop", "sysctls", "ulimits", "resources", "shm_size_bytes", "engine_runtime"),
+    *("cap_add", "cap_drop", "ulimits", "resources", "shm_size_bytes", "engine_runtime"),
     *("pid_mode", "ipc_mode", "uts_mode", "userns_mode", "cgroup_mode", "network_mode", "network_of"),
     *("healthcheck", "healthcheck_defaults", "restart", "stop_grace_period_s", "stop_signal", "replaced_with"),
-    *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data", "include_data"),
+    *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data"),
     *("aliases", "endpoint_mode", "hostname", "domainname", "extra_hosts", "dns_search", "dns_options", "mac_address"),
     "docker_socket",  # It only lists the containers in the service's own networks.
 )
@@ -137,6 +137,7 @@ def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Colle
         is_job=service.is_job or bool(service.schedule or service.timeout_s),
         partition=Partition.HOLD,
         mounts=tuple(mounts.of(mount, copy) for mount in service.mounts),
+        include_data=tuple(sorted({mount.target for mount in written_data(service)} & {*service.include_data})),
         files=tuple(replace(file, external="", origin="") for file in service.files),
         # A service that names its networks never falls back to the engine's default bridge.
         networks=networks_of(service),
@@ -147,6 +148,8 @@ def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Colle
         log_driver="json-file",  # The engine's default may send the logs to another machine.
         log_options=(("max-size", "10m"),),
         security_opt=tuple(option for option in service.security_opt if option.startswith("no-new-privileges")),
+        # The engine turns IPv6 off in private networks, and the rules that isolate them are for IPv4.
+        sysctls=tuple(sysctl for sysctl in service.sysctls if "ipv6" not in sysctl[0]),
         settings=tuple(setting for setting in service.settings if setting[0] in _KEPT_SETTINGS),
     )
 

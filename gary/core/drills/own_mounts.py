@@ -45,7 +45,13 @@ class OwnMounts:
     def obstacle(self, mount: Mount) -> str:
         """Return why a drill cannot have ``mount``, or an empty string."""
         path = _path(mount)
-        if not path or self._drill.owns(path) or self._root(path) or _HARMLESS_DEVICE.match(path):
+        if (
+            not path
+            or _is_uploaded(mount)
+            or self._drill.owns(path)
+            or self._root(path)
+            or _HARMLESS_DEVICE.match(path)
+        ):
             return ""
         if _HOST_INTERFACE.match(path):
             return f"it mounts {path} of the host"
@@ -55,20 +61,22 @@ class OwnMounts:
 
     def of(self, mount: Mount, copy: int) -> Mount:
         """Return the drill's version of a mount without an ``obstacle``. Each ``copy`` has separate data."""
-        if mount.type is MountType.TMPFS or _is_uploaded(mount):
-            return replace(mount, flags=_private_flags(mount))
+        if mount.type is MountType.TMPFS:
+            return mount
         if not (path := _path(mount)):
             name = self._volumes.get(mount.external_name, source_of(mount))
             return replace(self._volume(mount, name, copy), flags=mount.flags, subpath=mount.subpath)
         if mount.type is MountType.VOLUME:
             path = normalised(f"{path}/{normalised(mount.subpath)}")
             mount = Mount(MountType.BIND, path, mount.target, mount.read_only)
-        flags = _private_flags(mount)
+        flags = tuple(flag for flag in mount.flags if flag not in PROPAGATIONS)
         if self._drill.owns(path):
             return replace(mount, source=path, flags=flags)
         if root := self._root(path):
             own = f"{self._drill.path_prefix}{_entry(self._written[root], copy)}/{posixpath.relpath(path, root)}"
             return replace(mount, source=normalised(own), flags=flags)
+        if _is_uploaded(mount):
+            return replace(mount, flags=flags)
         if _stays_on_host(mount):  # A flag could create or relabel the path.
             return Mount(MountType.BIND, path, mount.target, read_only=True)
         return self._volume(mount, _entry(mount.beside or path, 1), copy)
@@ -88,7 +96,7 @@ def _is_uploaded(mount: Mount) -> bool:
 
 def _path(mount: Mount) -> str:
     path = host_path_of(mount)
-    return normalised(path) if path and not _is_uploaded(mount) else ""
+    return normalised(path) if path else ""
 
 
 def _stays_on_host(mount: Mount) -> bool:
@@ -98,7 +106,3 @@ def _stays_on_host(mount: Mount) -> bool:
 def _entry(name: str, copy: int) -> str:
     readable = re.sub(r"[^A-Za-z0-9_.-]", "_", posixpath.basename(name))[:64]
     return f"{readable}-{digest(f'{copy} {name}')[:8]}"
-
-
-def _private_flags(mount: Mount) -> tuple[str, ...]:
-    return tuple(flag for flag in mount.flags if flag not in PROPAGATIONS)

@@ -374,7 +374,9 @@ class Networking:
     ) -> None:
         """Record the outcome of applying the network configuration, and schedule applying it again in ``again_s``."""
         self._is_busy, self._applied = False, wanted
-        self._connected = {(network.id, client.address) for network in wanted.networks for client in network.clients}
+        # After a failure, the rules that isolate a network may be missing. Taken ports do not affect them.
+        usable = (network for network in wanted.networks if not (network.is_isolated and failure and not taken))
+        self._connected = {(network.id, client.address) for network in usable for client in network.clients}
         self._present = {network.id for network in wanted.networks}
         waiting, self._waiting = self._waiting, set()
         for id in sorted(waiting & self._deployments.keys()):

@@ -216,7 +216,7 @@ class NotificationManager:
         version = here.cluster.revision, int(here.clock.now // SLOW_S)
         if (known := self._alerts.get(id)) is not None and known[0] is state and known[1] == version:
             return
-        is_application = state.spec is not None and not state.is_shared_resource
+        is_application = state.spec is not None and not state.is_shared_resource and not state.drill
         self._alerts[id] = (
             state,
             version,

@@ -35,7 +35,7 @@ def losses(facts: HostFacts) -> Iterable[Finding]:
 
 def application_findings(summaries: Iterable[Mapping[str, Any]]) -> Iterable[Finding]:
     """Report the problems in rows of ``gary ps``, which may come from other nodes."""
-    for summary in summaries:
+    for summary in (each for each in summaries if not each.get("is_drill")):
         for key in ("problems", "other_problems"):
             rows = summary.get(key)
             for row in (row for row in rows if isinstance(row, dict)) if isinstance(rows, list) else ():

@@ -96,6 +96,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         found = {name: volumes for name, volumes in answer.get("volumes", {}).items() if volumes is not None}
         if warnings := uncovered_data_warnings(state, spec, resolution.declared | found):
             answer["warnings"] = warnings
+    if state.drill:
+        answer["is_drill"] = True
     if any(each.replicate and each.partition is not Partition.HOLD for each in state.services.values()):
         answer["has_failover"] = True
     return answer | ({"kept": True} if can_pin and given.get("kept") else {})

@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, has_home, sources
+from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, drills, has_home, sources
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started
 
@@ -129,7 +129,7 @@ def as_one_off(service: Service) -> Service:
         domainname="",
         mac_address="",
         labels=(),
-        service_labels=(),
+        service_labels=tuple(label for label in service.service_labels if label[0] == drills.LABEL),
         docker_socket="",
         healthcheck=Healthcheck(("NONE",)),
         healthcheck_defaults=(),

@@ -14,7 +14,7 @@ wins, then a name that includes the application, then an alias, then a hostname.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gary.core.deployments.containers.container_names import compose_name, host_name, kept_hostname
@@ -49,6 +49,12 @@ def zone(state: State, view: ClusterView, network: str, services: Mapping[str, N
     """Build the DNS records of ``network``, which contains ``services``."""
     hosts, domain = host_names_in(state, view, network), domain_of(state, network)
     names = with_domain(network_names(services.values(), hosts, network), domain)
+    if state.drill is not None:  # Its settings and data have the names from the original.
+        as_original = [replace(each, application=state.drill.original) for each in services.values()]
+        names = {
+            **with_domain(network_names(as_original, hosts, network), f"{state.drill.original}_{network}"),
+            **names,
+        }
     # Docker answers a reverse lookup with the container name followed by the network name.
     preferred = [(f"{name}.{domain}", at) for connected in services.values() for name, at in _reverse_names(connected)]
     canonical = {address: name for name, address in (*reversed(hosts), *preferred) if address in names.get(name, ())}

@@ -374,12 +374,14 @@ def depends_on_all_nodes(state: State, alive: BootEpochs) -> bool:
 
 def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
     """Return a ``witness/i`` slot for each missing member. A witness stores the document but runs no container."""
-    missing = resilience(state, view) - len(staying_members(state, view))
+    missing = 0 if state.drill else resilience(state, view) - len(staying_members(state, view))
     return tuple(f"{WITNESS}/{index}" for index in range(1, missing + 1))
 
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
+    if state.drill:
+        return False
     entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*stopped_slots(state).values()}
     if state.runs_on(view.node) or view.node in entries or (state.take_over and state.take_over.node == view.node):
         return False

@@ -90,6 +90,7 @@ class Departure:
         is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited or has_pending_deploy
         is_in_use = is_in_use or self._node.replicator.has_unlisted_copy(self._id)
         is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
+        is_idle = is_idle and not self._node.key_access.is_needed_by_drill(self._state)
         if not is_idle and not (is_leaving and self._is_handed_over(view)):
             self._node.supply.stay(self._id)
             self._idle_since = None

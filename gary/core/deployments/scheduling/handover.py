@@ -159,6 +159,8 @@ class Handover:
         wait for that. It also offers stateful slots, which other nodes take only once an operator has released them.
         """
         advertising = self._node.advertising
+        if state.drill:
+            return False
         if advertising.is_leaving:
             return slot not in self.anonymous or is_abandoned(state, self._node.node, slot)
         if not advertising.is_draining and slot not in self._requested_until:
