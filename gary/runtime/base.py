@@ -278,6 +278,7 @@ class Capacity:
     ``cpus`` counts logical CPUs. ``architecture`` is a name such as ``x86_64`` or ``aarch64``. The engine reports
     ``os`` (such as ``linux``), ``labels`` and ``runtimes`` (such as ``runc``). The last two are sorted, and each is
     empty if unknown. ``is_remote`` means that the engine is known to have no access to the agent's files.
+    ``ignores_networks``: its containers join no private network.
     """
 
     cpus: float
@@ -288,6 +289,7 @@ class Capacity:
     labels: tuple[tuple[str, str], ...] = ()
     runtimes: tuple[str, ...] = ()
     is_remote: bool = False
+    ignores_networks: bool = False
 
 
 @dataclass(frozen=True, slots=True)

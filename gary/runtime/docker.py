@@ -184,6 +184,7 @@ class DockerRuntime:
                 labels=tuple(sorted(str(label).partition("=")[::2] for label in info.get("Labels") or ())),
                 runtimes=tuple(sorted(info.get("Runtimes") or ())),
                 is_remote=self._is_remote,
+                ignores_networks=self._connection.is_podman,
             )
 
     async def ping(self) -> None:

@@ -38,6 +38,9 @@ async def create_drill(
     if here.networks.lacking([here.node]):
         message = f"{failure}: {here.settings.name} has no private networks, which isolate a drill"
         raise CommandError(ErrorCode.REFUSED, message, "'gary doctor' on that host shows why")
+    if (engine := here.engines.main_engine()) is not None and engine.ignores_networks:
+        message = f"{failure}: the container engine on {here.settings.name} cannot isolate a drill in private networks"
+        raise CommandError(ErrorCode.REFUSED, message, "drills need Docker")
     if here.upgrade.settled < max(formats.BACKUPS, specs.needed_format(spec)):
         hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can be downgraded"
         raise CommandError(ErrorCode.REFUSED, f"{failure}: the upgrade of Gary is not finished", hint)
