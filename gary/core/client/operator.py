@@ -485,7 +485,7 @@ class Operator:
                 return
             failures.append(failure)
         failure = _most_informative(failures)
-        if name and isinstance(failure, _Unauthorized):
+        if name and isinstance(failure, _Unauthorized) and not failure.details.get("is_drill"):
             nodes = sorted(
                 holder.name for holder, error in zip(holders, failures, strict=True) if isinstance(error, _Unauthorized)
             )
@@ -584,7 +584,7 @@ class Operator:
                     yield {"lost": item.lost}
                 failure = error_in(item.content)
                 if failure is not None and operation is ops.HELLO and failure.code is ErrorCode.REFUSED:
-                    raise _Unauthorized(failure.code, failure.message, failure.hint)
+                    raise _Unauthorized(failure.code, failure.message, failure.hint, failure.details)
                 if failure is not None:
                     raise failure
                 yield item.content

@@ -149,6 +149,8 @@ def _marked(state: State, spec: Spec, *, may_mark: bool) -> Spec:
 
 def _present_access(state: State) -> Iterator[str]:
     """Earlier generations count too, while their containers run or a failed update would bring them back."""
+    if state.drill:
+        yield f"{state.name} is a drill"
     running = (state.promised(promise) for promises in state.active_promises.values() for promise in promises)
     updates = (each for each in state.last_update_statuses.values() if each.stage is not Stage.OVER)
     earlier = (spec.service(service_of(each.slot)) for each in updates if (spec := state.specs.get(each.before)))

@@ -136,14 +136,11 @@ def _drill_to_deploy(here: CommandedNode, command: Command, granted: Deployment 
 
 async def _deploy_to_drill(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """No host is searched for data, because a drill uses only its own."""
-    from gary.core.commands.drill_guard import isolated_change, refusal
+    from gary.core.commands.drill_guard import isolated_change
 
-    assert deployment.state.drill is not None
-    if command.has_flag("take_over") or command.arguments.get("use_data"):
-        raise refusal(deployment.state.drill, "uses only its own data")
     given, seeding = without_hostnames(parse_spec(command)), MountPlan()
     _check_values_included(given)
-    isolated = isolated_change(deployment.state, command.operation, given)
+    isolated = isolated_change(deployment.state, command, given)
     spec = await permitted(here, command, deployment, replace(given, networks=()))
     still_to_deploy(here, spec.name, deployment)
     spec = await _plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
@@ -632,7 +629,7 @@ async def permitted(here: CommandedNode, command: Command, deployment: Deploymen
     if deployment is not None and deployment.state.drill:
         from gary.core.commands.drill_guard import isolated_change
 
-        return isolated_change(deployment.state, command.operation, spec).spec
+        return isolated_change(deployment.state, command, spec).spec
     if drill_of(spec):
         raise CommandError(ErrorCode.BAD_REQUEST, "invalid spec: the label gary.drill is reserved", "remove the label")
     return spec

@@ -64,9 +64,9 @@ class Commands:
         operation, name = command.operation, command.operation.handler_for(caller)
         assert name is not None
         if deployment is not None and deployment.state.drill:
-            from gary.core.commands.drill_guard import check_operation
+            from gary.core.commands.drill_guard import check_applies
 
-            check_operation(operation, deployment.state.drill)
+            check_applies(command, deployment.state.drill)
         arguments = {**command.arguments, **_valid(operation.fields, command.arguments)}
         command = replace(command, arguments=arguments)
         work = self.load(name)(self._node, command, *(() if deployment is None else (deployment,)))

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from gary import operations as ops
 from gary import spec as specs
+from gary.core.commands.command import Command
 from gary.core.deployments.data.restores import restore_of, unfinished
 from gary.core.deployments.documents.state import State
 from gary.core.drills.isolation import Isolated, isolate
@@ -21,13 +22,17 @@ _REFUSED = {
 }
 
 
-def check_operation(operation: ops.Operation, drill: Drill) -> None:
-    """Raise ``CommandError`` if ``operation`` does not apply to the instance of a drill."""
-    if reason := _REFUSED.get(operation):
-        raise refusal(drill, reason)
+def check_applies(command: Command, drill: Drill) -> None:
+    """Raise ``CommandError`` if ``command`` does not apply to the instance of a drill."""
+    if reason := _REFUSED.get(command.operation):
+        raise _refusal(drill, reason)
+    if command.has_flag("privileged"):
+        raise _refusal(drill, "runs nothing privileged")
+    if command.has_flag("take_over") or command.arguments.get("use_data"):
+        raise _refusal(drill, "uses only its own data")
 
 
-def refusal(drill: Drill, reason: str) -> CommandError:
+def _refusal(drill: Drill, reason: str) -> CommandError:
     message = f"cannot run the command on {drill.name}: it is a drill of {drill.original}, and {reason}"
     hint = f"'{shell_command('gary remove {}', drill.name)}' removes the drill and its copy of the data"
     return CommandError(ErrorCode.REFUSED, message, hint)
@@ -45,10 +50,10 @@ def checked_isolation(spec: Spec, drill: Drill) -> Isolated:
         raise CommandError(ErrorCode.REFUSED, f"cannot isolate {drill.original}: {error}") from error
 
 
-def isolated_change(state: State, operation: ops.Operation, spec: Spec) -> Isolated:
+def isolated_change(state: State, command: Command, spec: Spec) -> Isolated:
     """Isolate a new ``spec`` for the instance with ``state``. Raises ``CommandError``."""
     assert state.drill is not None
-    check_operation(operation, state.drill)
+    check_applies(command, state.drill)
     if unfinished(state):
-        raise refusal(state.drill, "its data is not restored")
+        raise _refusal(state.drill, "its data is not restored")
     return checked_isolation(replace(spec, restore=restore_of(state)), state.drill)
