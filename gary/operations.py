@@ -318,6 +318,7 @@ _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests"
 CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy.deploy_address_check:answer_check"}, "", *_SALTED)
 CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy.deploy_host_check:answer_check"})
 MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy.deploy_disk_estimate:measure"}, "", _SLOTS)
+MEASURE_LIVE = Operation("measure_live", {_MEMBER: "drill_data.measuring:measure_here"})
 SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
 SEARCH_PROJECT = Operation("search_project", {_NODE: "mounts.project_search:answer"}, "", *_PROJECT)

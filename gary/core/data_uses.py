@@ -51,5 +51,5 @@ class DataUses:
         """Record that ``node`` has stopped a container of ``slot``. Return the disk writes."""
         last = state.before_removal
         has_written = any((copy.node, copy.slot) == (node, slot) for copy in all_copies(last))
-        is_ordinary = has_written and slot not in replicated_slots(last)
+        is_ordinary = has_written and slot not in replicated_slots(last) and state.drill is None
         return self.note(id, written_in_any_spec(last, (slot,)) if is_ordinary else (), wall_s)

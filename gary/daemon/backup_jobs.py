@@ -111,23 +111,23 @@ class BackupJobs:
     @fails_with(DataError, TransferFailed, RuntimeFailure, OSError, describe=paths.describe)
     async def run(self, access: Access, step: Callable[[_Job, Restic], Awaitable[T]]) -> T | IoFailure:
         """Run ``step`` until it or its job ends. The first step of a job opens the repository."""
-        job = self._jobs.setdefault(access.job, _Job(self._root / access.job))
 
-        async def execute() -> T:
+        async def execute(job: _Job) -> T:
             async with job.opening:
                 restic = job.restic = job.restic or await self._open(job, access)
             return await step(job, restic)
 
-        return await self._until_ended(job, execute())
+        return await self.run_in_job(access.job, execute)
 
     @fails_with(DataError, OSError, describe=paths.describe)
     async def run_check(self, request: RunCheck) -> str | IoFailure:
-        job = self._jobs.setdefault(request.job, _Job(self._root / request.job))
         command = ContainerCommand(self._engine_url, request.container, request.command)
-        return await self._until_ended(job, command.check())
+        return await self.run_in_job(request.job, lambda job: command.check())
 
-    async def _until_ended(self, job: _Job, work: Coroutine[Any, Any, T]) -> T | IoFailure:
-        task = self._spawn(job, work)
+    async def run_in_job(self, id: str, work: Callable[[_Job], Coroutine[Any, Any, T]]) -> T | IoFailure:
+        """Run ``work`` until it or the job ``id`` ends."""
+        job = self._jobs.setdefault(id, _Job(self._root / id))
+        task = self._spawn(job, work(job))
         await asyncio.wait({task})
         return IoFailure("the job has ended") if task.cancelled() else task.result()
 

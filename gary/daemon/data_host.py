@@ -64,10 +64,10 @@ class DataHost:
         self._files = files
         self._content = content
         copies = config.copies_dir.resolve()
-        self._records = CopyRecords(copies, copies.with_name("placed"))
+        self.records = CopyRecords(copies, copies.with_name("placed"))
         self.holds = VolumeHolds(config.holds_dir, self.volume_store)
         self._held: frozenset[tuple[str, str]] = frozenset()
-        self.staging = Staging(self._records, self.volume_store, self.holds, self.locator, config.disk_free_mb * 10**6)
+        self.staging = Staging(self.records, self.volume_store, self.holds, self.locator, config.disk_free_mb * 10**6)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._latest: dict[str, object] = {}
         """For each copy that a request has named since the last ``KeepCopies`` that dropped it, the latest request."""
@@ -214,7 +214,7 @@ class DataHost:
             del self._latest[copy]
         ended = [asyncio.create_task(self._end(copy)) for copy in sorted(named)]
         try:
-            recorded = await asyncio.to_thread(self._records.ids)
+            recorded = await asyncio.to_thread(self.records.ids)
             ended += [asyncio.create_task(self._end(copy)) for copy in recorded if copy not in copies | named]
         finally:
             results = await asyncio.gather(*ended, return_exceptions=True)

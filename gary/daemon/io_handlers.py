@@ -26,6 +26,7 @@ from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:
     from gary.daemon.directory_inspection import DirectoryInspector
+    from gary.daemon.drill_data import DrillData
     from gary.daemon.notifications import Notifications
     from gary.daemon.projects import HostProjects
 
@@ -131,6 +132,10 @@ HANDLERS: Final[Mapping[str, str]] = {
     "RunCheck": "data.backups.run_check",
     "MeasureJob": "data.backups.measure_job",
     "EndJob": "data.backups.end_job",
+    # Drills
+    "InspectDrillDisk": "drills.inspect",
+    "CopyFromSnapshots": "drills.copy",
+    "DeleteDrillData": "drills.delete",
     # Notifications
     "CheckUrl": "notifications.check_url",
     "SendMessage": "notifications.send",
@@ -172,6 +177,12 @@ class IoHandlers:
         from gary.daemon.directory_inspection import DirectoryInspector
 
         return DirectoryInspector(self.runtimes, self.files, self.data)
+
+    @cached_property
+    def drills(self) -> DrillData:
+        from gary.daemon.drill_data import DrillData
+
+        return DrillData(self.data)
 
     @cached_property
     def projects(self) -> HostProjects:

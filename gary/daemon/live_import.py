@@ -158,7 +158,7 @@ class Importer:
                     entry := await asyncio.to_thread(live.add, replace(origin, volume=original.stage.volume))
                 )
                 await asyncio.to_thread(entry.stage.create)
-                await _copy(original.stage.destination, entry.stage)
+                await copy_to_stage(original.stage.destination, entry.stage)
             await self._check(originals)
         except Exception:
             for entry in entries:
@@ -214,7 +214,7 @@ class Importer:
             await self._staging.prepare(PrepareCopy(id, _recorded(owner, pending.values()), data, frozenset(pending)))
             async with self._staging.filling(id, is_final=True) as copy:
                 for stage in copy.stages:
-                    await _copy(pending[stage.mount].data, stage)
+                    await copy_to_stage(pending[stage.mount].data, stage)
             await self._staging.switch(id)
         finally:
             await self._staging.discard(id)
@@ -348,7 +348,7 @@ async def measured(entry: Entry, mount: DataMount) -> FoundData:
     return FoundData(mount, "", used.size_bytes, used.files, is_file, entry.origin.owner_offset)
 
 
-async def _copy(path: Path, stage: Stage) -> None:
+async def copy_to_stage(path: Path, stage: Stage) -> None:
     # The stage is opened first, because syncfs reports only the write errors that occurred since then.
     with paths.directory(stage.writable) as target, paths.opened(path) as source:
         try:

@@ -16,6 +16,7 @@ import asyncio
 import hashlib
 import json
 import os
+import stat
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -89,11 +90,18 @@ class Stage:
         if paths.status(self.directory) is None:
             return
         await asyncio.to_thread(self.mark, is_complete=False)
-        with paths.opened(self.directory) as directory:
+        await remove_tree(self.directory)
+
+
+async def remove_tree(path: Path) -> None:
+    """Delete the file or directory at a resolved path. It follows no link, and needs no free space."""
+    is_directory = stat.S_ISDIR((await asyncio.to_thread(path.lstat)).st_mode)
+    if is_directory:
+        with paths.opened(path) as directory:
             sandbox = Sandbox(("find",), (Bind(directory, "/stage", is_writable=True),))
             await sandbox.run("find", "/stage", "-xdev", "-mindepth", "1", "-delete")
-        with paths.directory(self.directory.parent) as parent:
-            os.rmdir(self.directory.name, dir_fd=parent)
+    with paths.directory(path.parent) as parent:
+        await asyncio.to_thread(os.rmdir if is_directory else os.unlink, path.name, dir_fd=parent)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +140,9 @@ class CopyRecords:
     def get(self, id: str) -> Copy | None:
         return _read_copy(self._copies / short_hash(id))
 
+    def has_copy_for(self, deployment: str) -> bool:
+        return any(copy is not None and copy.deployment == deployment for copy in map(self.get, self.ids()))
+
     def put(self, copy: Copy) -> None:
         write_durably(self._copies / short_hash(copy.id), json.dumps(asdict(copy), default=str))
 
@@ -162,6 +173,10 @@ class CopyRecords:
     def forget(self, copy: Copy, stage: Stage) -> None:
         """Drop the record of a destination that was removed. Other data there could get the same inode number."""
         self._placed_path(copy, stage).unlink(missing_ok=True)
+
+    def forget_path(self, deployment: str, destination: Path) -> None:
+        """Like ``forget``, for data whose copy has ended."""
+        (self._placed / short_hash(deployment, str(destination))).unlink(missing_ok=True)
 
     def _placed_path(self, copy: Copy, stage: Stage) -> Path:
         return self._placed / short_hash(copy.deployment, str(stage.destination))

@@ -60,6 +60,11 @@ class HostContent:
     def has(self, deployment: DeploymentId, blob: Blob) -> bool:
         return blob.digest in self.loaded or self.is_stored(deployment, blob)
 
+    def adopt(self, deployment: DeploymentId, blob: Blob) -> None:
+        """Link a blob that another deployment has stored."""
+        if any(self.is_stored(other, blob) for other, _ in self.stored):
+            self.stored[deployment, blob.digest] = blob.size_bytes
+
     def keep(self, needed: Mapping[DeploymentId, Collection[str] | None], containers: Collection[str]) -> None:
         """Remove the content that Gary fetched and no longer needs, except the images that ``containers`` use."""
 

@@ -41,6 +41,7 @@ from simulations.clock import Clock
 from simulations.content import surveys
 from simulations.content.backup_repositories import BackupRepositories
 from simulations.content.data_copies import DataCopies, Steps
+from simulations.content.drill_data import DrillData
 from simulations.content.fence_workers import FenceWorkers
 from simulations.content.host_content import Permit
 from simulations.content.images import ContentFailed, Registry, variant_of
@@ -72,6 +73,7 @@ class TransferWorkers:
         self.fences = FenceWorkers(clock, counters)
         self.stores = SnapshotStores(clock, network, counters)
         self.bytes_per_s = 100e6
+        self.drills = DrillData(clock, self._engine)
         self.is_used = False
         self._clock = clock
         self._network = network
@@ -102,6 +104,7 @@ class TransferWorkers:
             InspectData: surveys.inspect_data,
             **DataCopies(clock, network, counters, self._engine).handlers,
             **self.backups.handlers,
+            **self.drills.handlers,
             **self.stores.handlers,
             **self.fences.handlers,
         }
@@ -318,6 +321,8 @@ class TransferWorkers:
         key = question.deployment, blob.digest
         content_store.stored.setdefault(key, 0)
         yield STEP_S
+        if not content_store.has(question.deployment, blob) and not question.sources:
+            content_store.adopt(question.deployment, blob)
         if not content_store.has(question.deployment, blob):
             yield from self._fetch_from_any(host, question, blob)
         elif not content_store.is_stored(question.deployment, blob):

@@ -55,7 +55,7 @@ PERMITTED = {
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
-        report resolve_run run run_backup snapshot_ticket start_run accept_findings
+        measure_live report resolve_run run run_backup snapshot_ticket start_run accept_findings
     """,
 }
 ROLES = [str(role) for role in Role]

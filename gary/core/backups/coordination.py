@@ -17,6 +17,7 @@ from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch
+from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import PeerRequests
 from gary.core.deployments.data.backup_history import last_record, repository_hash
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
@@ -52,6 +53,25 @@ def saved_contents(spec: Spec) -> tuple[Content, ...]:
     """
     contents = contents_in(item for item in artifacts_of(spec) if item.origin is not Origin.PUBLIC)
     return tuple(dict.fromkeys(each for each in contents if not isinstance(each, Image) or variant_of(each).id))
+
+
+async def fetch_content(here: ContentNode, deployment: Deployment, content: Content) -> None:
+    """Get an image or file into this host's content store, from its engine or else from a member."""
+    peers, reasons = PeerRequests(here, deployment), []
+
+    async def source_on(node: NodeId) -> Source:
+        source = Future[Source]()
+        peers.ask_for_ticket(node, key_of(content), lambda given, after: source.set(given), source.fail)
+        return await source
+
+    for node in (here.node, *peers.to_ask()):
+        try:
+            sources = () if node == here.node else (await source_on(node),)
+            await here.tasks.io(Fetch(deployment.id, content, sources))
+            return
+        except TaskFailed as error:
+            reasons.append(str(error))
+    raise TaskFailed(f"cannot get an image or uploaded file: {'; '.join(reasons)}")
 
 
 class BackupRun:
@@ -152,28 +172,10 @@ class BackupRun:
             return ""
         self.job.step = "saving images and uploaded files"
         for content in contents:
-            await self._fetch(content)
+            await fetch_content(self._node, self._deployment, content)
         saved = await self.job.tasks.io(SaveContent(access, self.name.tags(Role.PART), contents))
         self._size_bytes += saved.size_bytes
         return saved.snapshot
-
-    async def _fetch(self, content: Content) -> None:
-        """Get an image or file into this host's content store, from its engine or else from a member."""
-        here, peers, reasons = self._node, PeerRequests(self._node, self._deployment), []
-
-        async def source_on(node: NodeId) -> Source:
-            source = Future[Source]()
-            peers.ask_for_ticket(node, key_of(content), lambda given, after: source.set(given), source.fail)
-            return await source
-
-        for node in (here.node, *peers.to_ask()):
-            try:
-                sources = () if node == here.node else (await source_on(node),)
-                await here.tasks.io(Fetch(self._deployment.id, content, sources))
-                return
-            except TaskFailed as error:
-                reasons.append(str(error))
-        raise TaskFailed(f"cannot get an image or uploaded file: {'; '.join(reasons)}")
 
     async def _save_slots(
         self, access: Access, shares: Mapping[NodeId, Sequence[Slot]]

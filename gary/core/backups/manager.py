@@ -10,6 +10,7 @@ from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
 from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, last_record
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.health.problems import of_backups
+from gary.core.tasks import Future
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
@@ -25,6 +26,7 @@ class BackupManager:
         self._work: dict[DeploymentId, BackupWork] = {}
         self._touched: dict[DeploymentId, None] = {}
         self._is_exiting = False
+        self._deletions: dict[Deployment, Future[None]] = {}
         self.drill_sources: dict[DeploymentId, PartSource] = {}
         """The data of the running drills. Their instances have no backup settings, and so no repository's secret."""
 
@@ -89,6 +91,17 @@ class BackupManager:
                 ready()
 
         check(False, self._node.clock.now)
+
+    def delete_drill_data(self, deployment: DeploymentId) -> bool:
+        """Begin or continue to delete the data of a removed drill. Return whether it is gone."""
+        from gary.core.backups.drill_cleanup import delete_drill_data
+
+        instance = self._node.deployments[deployment]
+        if instance not in self._deletions:
+            self._deletions[instance] = self._node.tasks.start(delete_drill_data(self._node, instance))
+        if is_gone := self._deletions[instance].is_done:
+            self._deletions.pop(instance).result()
+        return is_gone
 
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)

@@ -15,10 +15,13 @@ from gary.spec import Backup, BackupPart
 
 
 class PartSource(Protocol):
-    """Both methods raise ``TaskFailed``."""
+    """Methods raise ``TaskFailed``."""
 
     def access(self, job: Job) -> Access:
         """Return the access to the repository that has the dumps."""
+
+    def path_of(self, part: BackupPart) -> str:
+        """Return the part's path in its restic snapshot."""
 
     async def fill(self, job: Job, parts: Sequence[BackupPart]) -> None:
         """Write the files of ``parts`` to the job's staging area."""
@@ -31,6 +34,9 @@ class OwnRepository:
 
     def access(self, job: Job) -> Access:
         return job.access(self.deployment, self.backup)
+
+    def path_of(self, part: BackupPart) -> str:
+        return path_of(part)
 
     async def fill(self, job: Job, parts: Sequence[BackupPart]) -> None:
         sources = {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
@@ -11,6 +11,7 @@ from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
 from gary.core.failover.records import Stage, name_of
 from gary.core.io.data_requests import DataOwner
+from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.operations import SnapshotHold
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataMount
@@ -22,7 +23,12 @@ if TYPE_CHECKING:
     from gary.core.replication.group import Group
 
 
-def groups_with(here: BackupNode, deployment: Deployment, slots: Collection[Slot]) -> list[Group]:
+class NodeWithGroups(Protocol):
+    @property
+    def replicator(self) -> ReplicationManager: ...
+
+
+def groups_with(here: NodeWithGroups, deployment: Deployment, slots: Collection[Slot]) -> list[Group]:
     """Return the groups that have data of ``slots``. Before a group has begun, its slots use ordinary volumes."""
     return [
         group

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from gary.core.backups.catalog import path_of
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
@@ -174,7 +173,7 @@ class Restorer:
             if not (command := method_of(self._deployment.state, slot).load):
                 raise TaskFailed("the service has no load command")
             access = source.access(job)
-            await job.tasks.io(LoadDump(access, dump.snapshot, path_of(dump), container, command))
+            await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command))
         except (TaskFailed, Cancelled) as error:
             if self._is_current:
                 record = self._record()

@@ -22,6 +22,7 @@ from gary.core.floating.manager import AddressManager
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect
+from gary.core.io.io_requests import IoRequests
 from gary.core.key_access import KeyAccess
 from gary.core.losses import Losses
 from gary.core.messaging.rpc import Requests
@@ -68,6 +69,7 @@ class CommandedNode(Protocol):
     clock: Clock
     events: EventLog
     requests: Requests
+    questions: IoRequests
     tasks: Tasks
     log_readers: dict[int, LogReader]
     joining: Future[JoinFailed | None] | None

@@ -37,7 +37,7 @@ _REPORT: Json = {
 
 
 async def host_stats(here: CommandedNode, command: Command) -> Json:
-    reports = await _reports(here, (*here.cluster.alive, *here.cluster.away()), ops.LOCAL_HOST_STATS, {})
+    reports = await usage_reports(here, (*here.cluster.alive, *here.cluster.away()), ops.LOCAL_HOST_STATS, {})
     return {"hosts": _host_rows(reports, here.cluster.display_name)}
 
 
@@ -50,7 +50,7 @@ async def stats(here: CommandedNode, command: Command, deployment: Deployment) -
         present = [promise for promise in promises if promise.node in cluster.alive]
         for promise in present or [promise for promise in promises if promise.node not in cluster.left]:
             promised.setdefault(promise.node, []).append(slot)
-    reports = await _reports(here, promised, ops.LOCAL_STATS, {"deployment": deployment.id})
+    reports = await usage_reports(here, promised, ops.LOCAL_STATS, {"deployment": deployment.id})
     rows = [
         {**row, "service": service_of(row["slot"]), "node": node, "node_name": names(node)}
         for node, report in reports.items()
@@ -60,7 +60,7 @@ async def stats(here: CommandedNode, command: Command, deployment: Deployment) -
     return {"name": state.name, "replicas": rows, "hosts": _host_rows(reports, names)}
 
 
-async def _reports(
+async def usage_reports(
     here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json
 ) -> dict[NodeId, Json]:
     """Return a report for each node. That of a node which gave none has only ``unavailable``."""

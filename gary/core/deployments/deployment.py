@@ -455,6 +455,8 @@ class Deployment:
         self.replication.end_waiting()
         nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
         if nothing_is_left and not self.replication.unwritten:
+            if state.drill is not None and not self._node.backups.delete_drill_data(self.id):
+                return
             self._is_dropped = True
             self._node.drop_removed(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))
 

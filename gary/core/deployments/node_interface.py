@@ -170,6 +170,9 @@ class BackupRunner(Protocol):
     def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a check of the deployment's backups and its restore, because the next step may be due."""
 
+    def delete_drill_data(self, deployment: DeploymentId) -> bool:
+        """Begin or continue to delete the data of a removed drill. Return whether it is gone."""
+
 
 class Mover(Protocol):
     """Performs this node's steps of data moves."""

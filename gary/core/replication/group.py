@@ -74,6 +74,8 @@ class Group:
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
         self.job_results = JobResults(self.local, self.home, self.candidacy.has_writes_of)
         self.late_copies = LateCopies(self.local)
+        self.drilled: Position | None = None
+        """The snapshot that a drill is copying. It is kept unless the store is short of space."""
         self._holder = Holder(self.local, self.lease, self.transfers, self.candidacy)
         self._all_groups = all_groups
         self._last_writes = LastWrites(self.local)
@@ -267,6 +269,8 @@ class Group:
             settings = Replicate() if local.spec is None else local.spec.settings
             is_short = store.contents is not None and store.contents.is_short_of_space
             needed = self._needed() if is_short else self._needed() | needed_for_rollbacks(local)
+            if self.drilled is not None and not is_short:
+                needed.add(self.drilled)
             doomed = surplus(store.snapshots, local.here.node, needed, 0 if is_short else settings.history_bytes)
             if not local.voter.is_home:  # A home's damaged snapshots are still parents of increments.
                 doomed = replaced(store.snapshots, local.here.node, store.is_damaged) or doomed

@@ -30,6 +30,8 @@ def homes_to_retain(
     These are the volumes on its host and, after a removal, those on other nodes, which may be down at the next
     deploy. Some locations are known only from an operator's command or from an earlier deployment.
     """
+    if state.drill is not None:  # Its data is deleted with it.
+        return []
     last, locations = state.before_removal, state.before_removal.locations
     homes = [
         Home(move.to, slot, move.turn, 0, (), name_of(move.to))
