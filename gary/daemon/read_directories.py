@@ -45,9 +45,9 @@ def read_directory(path: str, awaited: str | None = None) -> Directory | None:
 
 
 def _contents(path: str, *, may_change: bool) -> Contents:
-    contents, now_s = Contents.EMPTY, time.time()
+    contents, now_s, deadline = Contents.EMPTY, time.time(), time.monotonic() + SEARCH_S_MAX
     for found in _files(path):
-        if not may_change or time.time() > now_s + SEARCH_S_MAX:
+        if not may_change or time.monotonic() > deadline:
             return Contents.FILLED
         if now_s - QUIET_S < found.st_ctime < time.time() + QUIET_S:
             return Contents.CHANGING

@@ -10,6 +10,7 @@ import errno
 import os
 import posixpath
 import re
+import time
 from collections.abc import Collection, Iterator
 from itertools import islice
 from pathlib import Path
@@ -43,7 +44,9 @@ def changed_directories(process: Path, since_s: float, ignored: Collection[str])
     if (upper := upper_directory((process / "mountinfo").read_bytes())) is None:
         return None
     entries = islice(_entries(upper, None, "/", ignored), ENTRIES_MAX)
-    return sorted({directory for directory, changed_s in entries if changed_s > since_s})[:DIRECTORIES_MAX]
+    # A file with a time in the future was written before the clock was set back.
+    changed = {directory for directory, changed_s in entries if since_s < changed_s <= time.time()}
+    return sorted(changed)[:DIRECTORIES_MAX]
 
 
 def _entries(name: str, parent: int | None, path: str, ignored: Collection[str]) -> Iterator[tuple[str, float]]:

@@ -92,6 +92,15 @@ def test_a_jump_of_the_clock_stops_no_job() -> None:
     assert job.runs_after(25.0)
 
 
+def test_a_job_succeeds_although_the_engines_clock_jumps_while_it_runs() -> None:
+    job = Job(ONCE)
+    job.cluster.run(5.0)
+    (container,) = job.host.engine.present(job.cluster.clock.now)
+    job.host.engine.crash(container.id, container.started_at_s + 3600.0, 0)
+    job.cluster.run(20.0)
+    assert job.result()[0] == "completed"
+
+
 @pytest.mark.long
 def test_there_is_no_limit_by_default_and_a_new_one_ends_the_run_in_progress() -> None:
     job = Job("x-gary: {schedule: '* * * * *'}")

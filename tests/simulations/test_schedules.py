@@ -490,6 +490,23 @@ def test_a_job_deployed_on_a_clock_that_was_a_year_ahead_runs_on_time(start: Wor
     assert world.times == [60]
 
 
+def test_a_run_on_a_clock_that_was_ahead_does_not_replace_the_run_of_that_day(start: Worlds) -> None:
+    world = start(shop())
+    for day in (2, 1, 2):
+        world.skip_to(day * 24 * HOUR - 5)
+        world.cluster.run(70.0)
+    assert [time_s // (24 * HOUR) for time_s in world.times] == [2, 1, 2]
+
+
+def test_a_run_that_hangs_is_reported_although_the_clock_was_set_back(start: Worlds) -> None:
+    world = start(shop(MINUTELY))
+    world.behave(ends_after_s=None)
+    world.until(70)
+    world.skip_to(-YEAR)
+    world.cluster.run(130.0)
+    assert [problem["code"] for problem in world.ask("status")["problems"]] == ["run_overdue"]
+
+
 def test_a_run_is_not_repeated_when_the_clock_is_set_back_or_the_next_holder_is_slow(start: Worlds) -> None:
     world = start(shop())
     world.until(10)

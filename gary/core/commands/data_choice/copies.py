@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from gary.core.commands.data_choice.reports import Claim, Ordinary, Report, Stored
+from gary.core.deployments.generations.deploy_notices import CLOCK_TOLERANCE_S
 from gary.core.failover.records import decode_record
 from gary.core.io.project_requests import DataUsage
 from gary.identity import NodeId
@@ -66,11 +67,13 @@ class Findings:
     """The hosts' answers about the data ``names``. ``own`` is the owner that stands for the application itself.
 
     ``gone``: the nodes that have left for good. ``unheard``: those that have data of the application, and no answer.
+    ``wall_s``: the Unix time of the search.
     """
 
     names: Sequence[str]
     own: str
     reports: Mapping[NodeId, Report]
+    wall_s: float
     gone: Collection[NodeId] = ()
     unheard: Sequence[NodeId] = ()
 
@@ -94,11 +97,17 @@ def copies_of(found: Findings, names: Sequence[str], can_run: Callable[[NodeId],
     copies: dict[object, Copy] = {}
     for copy in sorted(recorded, key=lambda each: (each.owner != found.own, -_since_s([each]))):
         others = [each for each in copies.values() if each.owner != copy.owner]
-        is_old = copy.usage is not None and not copy.is_deployed and _is_unchanged(copy.usage, _since_s(others))
+        is_old = (
+            copy.usage is not None
+            and not copy.is_deployed
+            and _is_unchanged(copy.usage, _since_s(others), found.wall_s)
+        )
         copies.setdefault(copy.place, replace(copy, standing=Standing.PASSED_OVER) if is_old else copy)
     for (node, name), each in ordinary.items():
         if can_run(node):
-            copies.setdefault((node, name, ""), Copy(name, node, each.usage, _standing(node, each, recorded)))
+            copies.setdefault(
+                (node, name, ""), Copy(name, node, each.usage, _standing(node, each, recorded, found.wall_s))
+            )
     return list(copies.values())
 
 
@@ -147,9 +156,9 @@ def _in_stores(found: Findings, items: Collection[int], claims: Mapping[tuple[st
             yield Copy(found.names[part.item], record.home, usage, claim=claim, store=part, is_apart=True)
 
 
-def _standing(node: NodeId, copy: Ordinary, recorded: Sequence[Copy]) -> Standing:
+def _standing(node: NodeId, copy: Ordinary, recorded: Sequence[Copy], wall_s: float) -> Standing:
     usage = copy.usage
-    if recorded and _is_unchanged(usage, copy.used_until_s):
+    if recorded and _is_unchanged(usage, copy.used_until_s, wall_s):
         return Standing.SUPERSEDED
     for other in recorded:
         is_original = other.node == node and other.store is not None and other.store.is_importing
@@ -158,14 +167,15 @@ def _standing(node: NodeId, copy: Ordinary, recorded: Sequence[Copy]) -> Standin
         is_same = other.usage is not None and usage.is_complete and 0 < usage.written_s == other.usage.written_s
         # Up to Gary 0.16, only the label shows that Gary has used a volume.
         is_labelled = not copy.used_by and usage.deployment == other.owner and node != other.node
-        is_left = is_labelled and (other.usage is None or _is_unchanged(usage, other.usage.changed_s))
+        is_left = is_labelled and (other.usage is None or _is_unchanged(usage, other.usage.changed_s, wall_s))
         if is_original or is_shared or is_same or is_left:
             return Standing.SUPERSEDED
-    return Standing.PASSED_OVER if _is_unchanged(usage, _since_s(recorded)) else Standing.UNRECORDED
+    return Standing.PASSED_OVER if _is_unchanged(usage, _since_s(recorded), wall_s) else Standing.UNRECORDED
 
 
-def _is_unchanged(usage: DataUsage, since_s: float) -> bool:
-    return usage.is_complete and since_s > 0 and usage.changed_s <= since_s
+def _is_unchanged(usage: DataUsage, since_s: float, wall_s: float) -> bool:
+    """A time in the future is from a wrong clock, and would hide every change."""
+    return usage.is_complete and 0 < since_s <= wall_s + CLOCK_TOLERANCE_S and usage.changed_s <= since_s
 
 
 def _since_s(copies: Sequence[Copy]) -> float:

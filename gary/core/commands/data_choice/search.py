@@ -57,7 +57,8 @@ async def choose_data(
         found = await search.ask(having, measures=True)
     units, wall_s = _with_copies(units, found), here.clock.wall_s()
     claims = [claim for report in found.reports.values() for claim in report.claims]
-    clock = next_clock(wall_s, max((claim.since for claim in claims if claim.owner == found.own), default=0))
+    plan.earlier_clock = max((claim.since for claim in claims if claim.owner == found.own), default=0)
+    clock = next_clock(wall_s, plan.earlier_clock)
     Chooser(spec.name, found.own, hosts, wall_s, clock, command.is_confined, plan, paths).decide(units, labels)
     if plan.locations or take_over:
         search.check_heard()
@@ -182,7 +183,8 @@ class _Search:
                     self._errors[node] = f"invalid reply: {error}"
         unheard = [node for node in here.cluster.owners(self._id) if node not in self._reports]
         gone = here.cluster.left | here.cluster.expelled
-        return Findings(list(self._wanted), own, self._reports, gone, [node for node in unheard if node not in gone])
+        unheard = [node for node in unheard if node not in gone]
+        return Findings(list(self._wanted), own, self._reports, here.clock.wall_s(), gone, unheard)
 
     def _sought(self, name: str, wanted: Wanted) -> Sought:
         is_path = name.startswith("/")

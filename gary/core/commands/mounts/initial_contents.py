@@ -82,6 +82,7 @@ class MountPlan:
     - ``exports``: the replicated groups that may have to be exported first, by ID.
     - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
     - ``details``: the size and age of each volume or path on each node, for messages.
+    - ``earlier_clock``: the highest clock in the records that hosts have kept from a removed deployment of this name.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -95,6 +96,7 @@ class MountPlan:
     locations: list[Location] = field(default_factory=list)
     exports: dict[str, StoreExport] = field(default_factory=dict)
     ends_groups: bool = False
+    earlier_clock: int = 0
     details: dict[tuple[str, NodeId], str] = field(default_factory=dict)
 
 

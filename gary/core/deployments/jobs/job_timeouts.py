@@ -48,6 +48,9 @@ def with_timeout(
     else:
         # A job may exit with 0 when it is stopped, and the agent that stopped it may have crashed since.
         is_new_success = seen.completed and not seen.reason and not before.completed
-        if not (is_new_success and 0 < timeout_s <= container.finished_at_s - container.started_at_s):
+        took_s = container.finished_at_s - container.started_at_s
+        if before.began[0] == run:  # The engine's clock may have been set during the run.
+            took_s = min(took_s, clock.now - before.began[1])
+        if not (is_new_success and 0 < timeout_s <= took_s):
             return seen
     return replace(seen, completed=True, is_timed_out=True, reason=f"timed out after {timeout_s:.10g} s")

@@ -153,8 +153,10 @@ def _done_until_s(record: RunRecord, runs: list[Run], now_s: float) -> float:
     """Return the time up to which no run is due. That includes the times that came during a run.
 
     A time in the future is from a wrong clock, and must not suspend the schedule. Only the last run may be a little
-    ahead, so that it is not repeated when a clock is set back or the slot moves to a host with a slower clock.
+    ahead, so that it is not repeated when a clock is set back or the slot moves to a host with a slower clock. A run
+    that is dated after a later one does not count even when its date comes.
     """
+    runs = [run for run in runs if run.started_s <= runs[-1].started_s + CATCH_UP_S]
     marks = [(record.since_s, True), *((time_s, run is runs[-1]) for run in runs for time_s in _times_of(run))]
     return max((time_s for time_s, is_last in marks if time_s <= now_s + (CATCH_UP_S if is_last else 0)), default=0.0)
 

@@ -42,7 +42,7 @@ from gary.runtime.base import Container, ContainerState
 from gary.spec.schedules import CATCH_UP_S, next_time_s
 
 CLOCK_CHECK_S = 60.0
-"""How often a waiting slot reads the wall clock, which may have been set since."""
+"""How often a schedule reads the wall clock, which may have been set since."""
 START_ATTEMPTS = 3
 """A run fails if the engine refuses to start its container this many times."""
 
@@ -116,6 +116,9 @@ class ScheduledSlots:
             living = (c for c in self._node.engines.living(self._id) if c.labels.slot == slot)
             if ended := self._ended(state, slot, run, (*containers.get(slot, ()), *living), paused.get(slot, "")):
                 self._record(state, slot, ended, draft)
+            elif run.started_s > (now_s := self._node.clock.wall_s()) + CATCH_UP_S:
+                # The clock was set back. Retries end, and a run is overdue, at the first time after its start.
+                draft.record_runs(record_with(state, record.node, slot, now_s, replace(run, started_s=now_s)))
 
     def _ended(self, state: State, slot: Slot, run: Run, present: Sequence[Container], pause: str) -> Run | None:
         now_s, promise = self._node.clock.wall_s(), state.promise(self._node.node, slot)
@@ -189,7 +192,10 @@ class ScheduledSlots:
         """Begin a run if one is due, or set the time to look again. ``may_start()``: the slot could start now."""
         slot, clock, now_s = promise.slot, self._node.clock, self._node.clock.wall_s()
         service, record = state.service(slot), current_record(state, slot)
-        if service is None or not service.schedule or not self.is_idle(state, promise):
+        if service is None or not service.schedule:
+            return
+        if not self.is_idle(state, promise):
+            wake_up.by(clock.now + CLOCK_CHECK_S)
             return
         if record is None or record.since_s > now_s + CATCH_UP_S:
             # A clock that was set back may have passed a scheduled time since it was last read.
