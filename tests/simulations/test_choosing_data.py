@@ -378,3 +378,25 @@ def test_a_directory_that_appears_at_a_replicated_path_is_reported():
     assert "put files into /srv/shop/data" in after("start")
     del files[mount.source]
     assert not after("stop")
+
+
+@long
+@pytest.mark.parametrize("has_moved", [False, pytest.param(True, marks=soak)])
+def test_a_deploy_on_a_clock_that_was_ahead_hides_no_later_data_and_outranks_no_later_deploy(has_moved):
+    def clock():
+        return next(iter(world.host().agent.deployments.values())).state.first_clock
+
+    world = World()
+    for host in world.cluster.hosts:
+        host.wall_skew_s = 86_400.0
+    world.deploy("trial")
+    before, other = clock(), world.host() if has_moved else world.other()
+    if has_moved:
+        world.move()
+    world.remove()
+    for host in world.cluster.hosts:
+        host.wall_skew_s = 0.0
+    world.compose(other)
+    assert "could start on different data" in world.refusal()
+    world.deploy("chosen", use_data=[other.name])
+    assert (world.marks()[-2:], clock() > before) == (["compose", "chosen"], True)

@@ -518,7 +518,8 @@ def first_document(
     draft = document.draft()
     for instance in here.tombstones.instances(id):
         draft.remove(instance, is_second_hand=True)
-    generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), 0), here.node)
+    earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
+    generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
     if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
         draft.raise_format(format)
     add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
