@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -47,6 +48,16 @@ class Contexts:
 
     def with_cluster(self, name: str, cluster: str) -> Contexts:
         return replace(self, clusters={**self.clusters, name: cluster})
+
+    def name_for_old(self, name: str) -> str:
+        """Return an unused name for the cluster that the context ``name`` had before."""
+        names = (f"{name[:52]}-old{f'-{number}' if number > 1 else ''}" for number in count(1))
+        return next(each for each in names if each not in self.hosts)
+
+    def setting_aside(self, name: str, hosts: Sequence[str], old_name: str) -> Contexts:
+        """Add the context ``old_name``, with ``hosts`` and the cluster of ``name``."""
+        added = self.with_hosts(old_name, hosts)
+        return added.with_cluster(old_name, self.clusters[name]) if name in self.clusters else added
 
     def using(self, name: str) -> Contexts:
         self.hosts_of(name)

@@ -32,7 +32,7 @@ class Backup:
     - ``secret``: the password and credentials. No container mounts it, so its ``target`` is only a placeholder.
     - ``schedule``: a cron expression in ``timezone``, or empty for manual backups only.
     - ``max_downtime_s``: how long a backup may keep services stopped.
-    - ``is_paused``: a restore has paused this schedule, scheduled jobs and floating addresses until the next deploy.
+    - ``is_paused``: a restore has paused this schedule, scheduled jobs and floating addresses. A deploy ends that.
     """
 
     repository: str

@@ -172,8 +172,15 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         power_off(old)
 
         new[0].agent.start()
+        file = json.loads((project / "compose.yaml").read_text())
+        file["services"] = {"idle": {"command": "sleep 1000", "x-gary": {"runtime": "process"}}}
+        (project / "compose.yaml").write_text(json.dumps(file))
+        planned = new[0].agent.gary("deploy", str(project / "compose.yaml"), "--dry-run")
+        assert f"gary restore shop --backup {made['id']}" in " ".join(planned["warnings"])
         found = ("--repository", repository, "--secret-file", str(project / "backup.env"))
-        assert new[0].agent.gary("restore", "shop", *found)["id"] == made["id"]
+        restored = new[0].agent.gary("restore", "shop", *found)
+        missing = {step["kind"]: step["command"] for step in restored["missing"]}
+        assert (restored["id"], list(missing)) == (made["id"], ["paused", "receivers", "grants"])
         *sums, count = numbers(new, "db/1", *PSQL, "-c", BALANCES)
         assert len(set(sums)) == 1
         assert count > transactions > 0
@@ -183,6 +190,8 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         assert sql(new, "notes/1", "select count(*), max(n) from note") == [1, 42]
         assert run_in(new, "bench/1", "sh", "-c", "cat /run/secrets/token; wc -c < /site/large") == "open sesame200000"
         assert new[0].agent.gary("status", "shop")["backup"]["is_paused"]
+        new[0].agent.gary(*missing["paused"].split()[1:])
+        assert new[0].agent.gary("status", "shop")["backup"]["next_at"]
 
 
 @pytest.mark.soak

@@ -388,7 +388,6 @@ def test_a_schedule_makes_each_backup_once_and_retention_spares_other_clusters()
     assert (len(it.ids()), foreign in it.ids(), len(it.repository.snapshots)) == (3, True, 3 * 2)
     assert not any(TORN in snapshot.contents for snapshot in it.repository.snapshots.values())
     assert it.member.agent.gauges()["backup_age_seconds"] == pytest.approx(30, abs=2)
-    assert it.ask("read_backup")["is_from_this_cluster"]
     with pytest.raises(CommandError, match="several clusters"):
         Site(None, hosts=1, seed=4, after=it).restore(**GIVEN)
 

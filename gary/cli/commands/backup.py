@@ -118,10 +118,14 @@ def restore(
     On a new cluster, give --repository and --secret-file. If the application is deployed, its services with data are
     stopped, and their present data is set aside. No service starts before its data is back.
 
+    If several clusters have backups of the application in the repository, the first restore needs --backup. A restore
+    from another cluster ends with a list of what is still missing, such as the proxy and DNS records.
+
     With --snapshot, only the data of one replicated service goes back. Its present state is kept as a snapshot.
 
     The restore continues if this command is interrupted.
     """
+    from gary.cli.after_restore import missing_steps
     from gary.cli.backup_steps import begin_restore, finish_restore, repository_arguments, result_of
     from gary.cli.output.backups import plan_lines, restored_lines
 
@@ -151,6 +155,7 @@ def restore(
         plan["generation"] = answer.get("generation")
         if not detach:
             plan["set_aside"] = finish_restore(agent, answer, timeout_s, as_json=as_json)
+        plan["missing"] = missing_steps(agent, found, secret_file)
         if not as_json:
             print_stdout(*restored_lines(plan))
     if as_json:

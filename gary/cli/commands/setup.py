@@ -64,6 +64,13 @@ def setup(
             ),
         ),
     ] = None,
+    new_cluster: Annotated[
+        bool,
+        typer.Option(
+            "--new-cluster",
+            help="Replace the context's cluster, if all its hosts are lost. They are remembered as another context.",
+        ),
+    ] = False,
     upgrade: Annotated[
         bool, typer.Option("--upgrade", help="Upgrade the hosts that run an older version, one at a time.")
     ] = False,
@@ -139,7 +146,7 @@ def setup(
     voters = [] if voter is None else [voter]
     hosts = [*(hosts or []), *voters]
     with Session(context.meta[CHOICE], name, hosts, is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
-        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy), voters)
+        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy, is_new_cluster=new_cluster), voters)
 
 
 def _policy(decline: str | None, bind_dirs: list[str], allowed_resources: list[str]) -> "Policy":

@@ -51,17 +51,25 @@ def stop(
         print_stdout(f"stopped {', '.join(f'{app}/{service}' for service in services) or app}")
 
 
-@subcommand("gary start shop", "gary start shop/web")
+@subcommand("gary start shop", "gary start shop/web", "gary start shop --resume")
 def start(
     context: typer.Context,
     targets: Targets,
+    resume: Annotated[
+        bool,
+        typer.Option(
+            "--resume",
+            help="Also resume the application's schedules and floating addresses, which a restore has paused.",
+        ),
+    ] = False,
     detach: Detach = False,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
     """Start stopped services, and those that they depend on, with the replica counts that they had."""
     agent = client(context)
-    _, _, answer = _change(agent, ops.START, targets, as_json)
+    more = {"resume": True} if resume else {}  # Older agents reject the field.
+    _, _, answer = _change(agent, ops.START, targets, as_json, **more)
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")
 
@@ -84,7 +92,9 @@ def _stop_one_off(agent: Client, targets: list[str], timeout_s: float, as_json: 
     return True
 
 
-def _change(agent: Client, operation: Operation, targets: list[str], as_json: bool) -> tuple[str, list[str], Answer]:
+def _change(
+    agent: Client, operation: Operation, targets: list[str], as_json: bool, **more: bool
+) -> tuple[str, list[str], Answer]:
     parts = [split_source(target) for target in targets]
     app = parts[0][0].lower()
     if any(index is not None for _, _, index in parts):
@@ -94,7 +104,7 @@ def _change(agent: Client, operation: Operation, targets: list[str], as_json: bo
             f"cannot {operation.name} several applications at once", hint="write each service as APP/SERVICE"
         )
     services = sorted({service for _, service, _ in parts if service}) if all(part[1] for part in parts) else []
-    answer = change_services(agent, operation, app, f"changing {app}", as_json, services=services or None)
+    answer = change_services(agent, operation, app, f"changing {app}", as_json, services=services or None, **more)
     return app, services, answer
 
 

@@ -10,6 +10,7 @@ from gary.cli.client import Answer
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
+from gary.cli.terminal import wrapped
 from gary.shell_commands import shell_command
 
 _UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
@@ -77,8 +78,10 @@ def restored_lines(plan: Answer) -> list[str]:
     else:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
     lines += [f"  previous data on {row.get('node_name')}: {row.get('name')}" for row in rows_of(plan, "set_aside")]
-    if plan.get("pauses_schedule"):
-        lines.append("Scheduled backups and jobs, and floating addresses, are paused until your next deploy.")
+    if missing := rows_of(plan, "missing"):
+        lines += ["", "Still missing:"]
+    for step in missing:
+        lines += [*wrapped(f"- {step.get('what')}:"), f"    {step.get('command')}"]
     return lines
 
 
@@ -89,7 +92,8 @@ def status_lines(status: Answer) -> list[str]:
     last, restore = as_mapping(backup.get("last")), as_mapping(status.get("restore"))
     good = f"{cell(last.get('id'))}, {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
     check = as_mapping(backup.get("check"))
-    upcoming = "paused by a restore, until the next deploy" if backup.get("is_paused") else _time(backup.get("next_at"))
+    resume = shell_command("gary start {} --resume", status.get("name"))
+    upcoming = f"paused by a restore; to resume: {resume}" if backup.get("is_paused") else _time(backup.get("next_at"))
     lines = [
         f"repository: {cell(backup.get('repository'))}",
         f"last complete: {good if last else 'none'}{' (OVERDUE)' if backup.get('is_overdue') else ''}",

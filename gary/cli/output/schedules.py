@@ -37,7 +37,7 @@ def schedule_parts(answer: Answer) -> list[RenderableType]:
 def _job_line(job: Answer) -> str:
     head = f"{cell(job.get('service'))}: {cell(job.get('schedule'))} ({cell(job.get('timezone'))})"
     if job.get("is_paused"):
-        return f"{head}, paused by a restore, until the next deploy"
+        return f"{head}, paused by a restore, until 'gary start APP --resume' or a deploy"
     if job.get("next_at") is None:
         return f"{head}, no replicas"
     if not job.get("is_late"):

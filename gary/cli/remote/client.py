@@ -16,6 +16,7 @@ from gary.cli.remote.diagnosis import no_forwarding_error, unforwarded_socket
 from gary.cli.remote.tunnel import Tunnel
 from gary.cli.terminal import print_stderr
 from gary.operations import Operation, Trait
+from gary.shell_commands import shell_command
 
 TIMEOUT_S: Final = 3
 """How long a host's sshd, and then its agent, may take to answer before the next host is tried."""
@@ -92,7 +93,13 @@ class RemoteClient(Client):
                 return
             except AgentUnreachable as error:
                 print_stderr(f"warning: {error.message}; trying the next host")
-        self._connect(last, LAST_TIMEOUT_S if may_prompt else TIMEOUT_S, may_prompt=may_prompt)
+        try:
+            self._connect(last, LAST_TIMEOUT_S if may_prompt else TIMEOUT_S, may_prompt=may_prompt)
+        except AgentUnreachable as error:
+            if self._context:
+                setup = shell_command("gary setup --context {} HOST...", self._context)
+                error.hint += f"; if all hosts are lost, set up new ones: {setup}"
+            raise
 
     def _connect(self, host: SshAddress, timeout_s: int, *, may_prompt: bool) -> None:
         with contextlib.ExitStack() as cleanup:

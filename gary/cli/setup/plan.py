@@ -29,6 +29,7 @@ class Wishes:
     package: Path | None = None
     policy: Policy = field(default_factory=Policy)
     voters: frozenset[str] = frozenset()
+    is_new_cluster: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,18 +66,20 @@ class HostPlan:
             yield f"let {host.user} use the agent's socket, which gives root access"
 
 
-def involved(hosts: Sequence[HostFacts], *, has_other_hosts: bool) -> list[HostFacts]:
-    """Return the chosen hosts, and those of the context that are still in its cluster.
-
-    ``has_other_hosts``: the context has hosts that are not chosen. Raises ``CommandError`` if it is then unknown which
-    cluster the context means.
-    """
+def involved(hosts: Sequence[HostFacts]) -> list[HostFacts]:
+    """Return the chosen hosts, and those of the context that are still in its cluster."""
     others = [host for host in hosts if not host.is_chosen and host.agent is not None]
     members = [host for host in others if host.agent and host.agent.is_in_use] or others[:1]
-    if has_other_hosts and not members and not any(host.agent and host.agent.peers for host in hosts):
-        message = "cannot find the cluster of the context: no agent of its other hosts answers"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, "to set up another cluster, add --context NAME")
     return [host for host in hosts if host.is_chosen or host in members]
+
+
+def survivors(hosts: Sequence[HostFacts], cluster: str) -> list[str]:
+    """Return the hosts whose agents are in the context's cluster. ``cluster`` is its ID, if that is known."""
+    return [
+        host.name
+        for host in hosts
+        if host.agent and (host.agent.cluster == cluster if cluster else host.agent.peers or not host.is_chosen)
+    ]
 
 
 def founder_of(hosts: Sequence[HostFacts]) -> HostFacts:

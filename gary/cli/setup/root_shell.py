@@ -33,10 +33,10 @@ class RootShell:
     ``user`` is the account on the host, and ``ssh_ip`` the host's own address at which the connection arrived.
     """
 
-    def __init__(self, address: SshAddress) -> None:
+    def __init__(self, address: SshAddress, timeout_s: int = LAST_TIMEOUT_S) -> None:
         self.address = address
         self._sudo, self._password = "", b""
-        self._tunnel = Tunnel(address, LAST_TIMEOUT_S, may_prompt=True)
+        self._tunnel = Tunnel(address, timeout_s, may_prompt=True)
         try:
             uid, self.user, self.ssh_ip, *_ = self.run("login").split("\n")
             if uid != "0":

@@ -16,6 +16,7 @@ from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.output.cells import cell
 from gary.cli.output.tables import TextTable
 from gary.cli.remote.addresses import SshAddress, parse_destinations
+from gary.cli.remote.client import LAST_TIMEOUT_S, TIMEOUT_S
 from gary.cli.setup.facts import HostFacts, parse_facts
 from gary.cli.setup.root_shell import RootShell
 from gary.cli.terminal import (
@@ -50,7 +51,10 @@ class Host:
 
 
 class Session(contextlib.ExitStack):
-    """``remembered`` are the hosts of the context. ``chosen`` are those that the user has listed, or else the same."""
+    """``remembered`` are the hosts of the context. ``chosen`` are those that the user has listed, or else the same.
+
+    ``cluster`` is the ID of the context's cluster, or empty. ``old_context`` is its name once a new one replaces it.
+    """
 
     def __init__(
         self,
@@ -73,25 +77,40 @@ class Session(contextlib.ExitStack):
         self.chosen = parse_destinations(hosts) or self.remembered
         if not self.chosen:
             raise BadInput(f"the context {self.context} has no hosts yet", hint="list them, as in root@node-1")
+        self.cluster = contexts.clusters.get(self.context, "")
+        self.old_context = contexts.name_for_old(self.context)
         self.as_json = as_json
         self._is_dry_run = is_dry_run
         self._is_confirmed = is_confirmed
+
+    @property
+    def unchosen(self) -> list[SshAddress]:
+        return [host for host in self.remembered if all(host.machine != each.machine for each in self.chosen)]
+
+    @property
+    def may_ask(self) -> bool:
+        return is_interactive() and not (self.as_json or self._is_confirmed)
 
     def log_in(self, *, with_remembered: bool) -> list[Host]:
         """Log in to one host after the other, because ``ssh`` may prompt, and inspect them."""
         chosen = {address.machine: address for address in self.chosen}
         others = {address.machine: address for address in self.remembered if with_remembered}
-        hosts = []
+        hosts, errors = [], list[AgentUnreachable]()
         for machine, address in (others | chosen).items():
+            timeout_s = LAST_TIMEOUT_S if machine in chosen and not errors else TIMEOUT_S
             try:
                 with progress_message(f"logging in to {address.name}"):
-                    shell = self.enter_context(contextlib.closing(RootShell(address)))
+                    shell = self.enter_context(contextlib.closing(RootShell(address, timeout_s)))
             except AgentUnreachable as error:
                 if machine in chosen:
-                    raise
-                print_stderr(f"warning: {error.message}; continuing without it")
+                    errors.append(error)
+                else:
+                    print_stderr(f"warning: {error.message}; continuing without it")
             else:
                 hosts.append(Host(shell, is_chosen=machine in chosen))
+        if errors:
+            print_stderr(*(f"gary: {error.message}; {error.hint}" for error in errors[:-1]))
+            raise errors[-1]
         with progress_message("inspecting the hosts"):
             on_each(hosts, Host.inspect)
         return hosts
@@ -115,6 +134,11 @@ class Session(contextlib.ExitStack):
                 raise CommandError(ErrorCode.REFUSED, message, "add --yes")
             confirm("Continue?")
         return True
+
+    def set_old_cluster_aside(self) -> None:
+        """Keep the ``unchosen`` hosts as ``old_context``, because they may only be unreachable."""
+        hosts = [host.written for host in self.unchosen]
+        save_contexts(load_contexts().setting_aside(self.context, hosts, self.old_context))
 
     def remember(
         self,

@@ -19,6 +19,7 @@ from gary.cli.remote.addresses import SshAddress, parse_destinations
 from gary.cli.remote.client import RemoteClient
 from gary.cli.setup.facts import HostFacts, split_facts
 from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
+from gary.cli.setup.lost_cluster import replacement_notes, replaces_cluster
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
 from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
@@ -44,11 +45,12 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
     hosts = session.log_in(with_remembered=True)
     machines = {address.machine for address in parse_destinations(voters)}
     wishes = replace(wishes, voters=frozenset(host.name for host in hosts if host.shell.address.machine in machines))
-    has_other_hosts = bool({host.machine for host in session.remembered} - {host.machine for host in session.chosen})
-    kept = involved([host.facts for host in hosts], has_other_hosts=has_other_hosts)
+    is_replacing = replaces_cluster(session, [host.facts for host in hosts], is_wanted=wishes.is_new_cluster)
+    kept = involved([host.facts for host in hosts if host.is_chosen or not is_replacing])
     setup = _Setup(hosts := [host for host in hosts if host.facts in kept], wishes)
     rows = setup.rows()
     notes = [
+        *(replacement_notes(session) if is_replacing else []),
         *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
         *(
             ["An expelled node can never return. Services that wait for its data keep waiting."]
@@ -63,7 +65,7 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
     setup.check_policies()
-    if not session.agree(rows, notes):
+    if not session.agree(rows, notes, new_cluster=is_replacing):
         return
     with Steps() as steps:
         setup.install(steps)
@@ -72,14 +74,19 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
         setup.retire(steps)
         cluster = str(setup.chosen[0].shell.gary("version")["cluster"])
         last = [host.shell.address for host in hosts if host.facts.only_votes]
-        session.remember([host.shell.address for host in setup.chosen], setup.old_addresses(session), cluster, last)
+        is_replacing = is_replacing and cluster != session.cluster  # A stopped agent may have brought it back.
+        if is_replacing and session.unchosen:
+            session.set_old_cluster_aside()
+        removed = session.unchosen if is_replacing else setup.old_addresses(session)
+        session.remember([host.shell.address for host in setup.chosen], removed, cluster, last)
         with steps.step("all hosts", "running the checks of doctor"):
             findings = on_each(setup.chosen, lasting_findings)
     for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
         host.shell.require_new_login()
     with progress_message("granting your key"):
         is_finished = _grant_key(setup.chosen)
-    _report(session, [{**row, "findings": found} for row, found in zip(rows, findings, strict=True)], is_finished)
+    rows = [{**row, "findings": found} for row, found in zip(rows, findings, strict=True)]
+    _report(session, rows, is_finished, is_replacing=is_replacing)
 
 
 class _Setup:
@@ -290,11 +297,14 @@ def _grant_key(hosts: Sequence[Host]) -> bool:
         return bool(agents[0].call(ops.UPGRADE)["has_ended"])
 
 
-def _report(session: Session, rows: Sequence[Mapping[str, Any]], is_finished: bool) -> None:
+def _report(
+    session: Session, rows: Sequence[Mapping[str, Any]], is_finished: bool, *, is_replacing: bool = False
+) -> None:
     findings = [(row["host"], finding) for row in rows for finding in row["findings"]]
     has_problems = any(finding["verdict"] == "problem" for _, finding in findings)
     if session.as_json:
-        print_json({"context": session.context, "dry_run": False, "hosts": rows, "upgrade_finished": is_finished})
+        outcome = {"upgrade_finished": is_finished, "new_cluster": is_replacing}
+        print_json({"context": session.context, "dry_run": False, "hosts": rows, **outcome})
     else:
         texts = [(name, "; ".join(filter(None, (f"{f['verdict']}: {f['what']}", f["remedy"])))) for name, f in findings]
         for text in dict.fromkeys(text for _, text in texts):
@@ -305,6 +315,9 @@ def _report(session: Session, rows: Sequence[Mapping[str, Any]], is_finished: bo
             print_stdout(
                 f"when all works, enable the new features: {shell_command('gary {} upgrade --finish', options)}"
             )
+        elif is_replacing:
+            restore = shell_command("gary {} restore APP --repository ADDRESS --secret-file FILE", options)
+            print_stdout(f"to bring an application back from its backup: {restore}")
         elif not has_problems:
             print_stdout(f"to deploy an application: {shell_command('gary {} deploy compose.yaml', options)}")
     if has_problems:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from gary.core.backups import catalog
 from gary.core.backups.catalog import CompleteBackup, Manifest
 from gary.core.backups.job import Job
+from gary.core.backups.lineage import default_backup, newest_of_each_cluster
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
+from gary.core.commands.doctor.findings import format_duration
+from gary.core.commands.mounts.initial_contents import shown_size
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.backup_history import backup_of
+from gary.core.deployments.data.lineage_records import Lineage
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, Snapshot
 from gary.core.tasks import TaskFailed
@@ -26,10 +30,19 @@ from gary.spec.repositories import Backend, backend_of
 async def read_backup(
     here: CommandedNode, access: Access, id: str, deployment: Deployment | None
 ) -> tuple[CompleteBackup, Manifest]:
-    """Return the backup ``id``, or the default one if that is empty. Raises ``CommandError`` or ``TaskFailed``."""
-    snapshots = await here.tasks.io(ListSnapshots(access))
-    chosen = _choose(snapshots, access, id)
-    return chosen, _checked(chosen, await here.tasks.io(ReadManifest(access, chosen.manifest)), snapshots)
+    """Return the backup ``id``, or the default one if that is empty. Raises ``CommandError`` or ``TaskFailed``.
+
+    This is for reading without replacing any data, so it prefers this cluster's backups until an operator has chosen.
+    """
+    snapshots, lineage = await here.tasks.io(ListSnapshots(access)), deployment.state.lineage if deployment else None
+    if lineage is None and access.deployment in newest_of_each_cluster(backups_of(access.application, snapshots)):
+        lineage = Lineage(0, here.node, access.deployment)
+    chosen = choose_backup(here, snapshots, access, id, lineage)
+    return chosen, await read_manifest(here, access, chosen, snapshots)
+
+
+def backups_of(application: str, snapshots: Sequence[Snapshot]) -> list[CompleteBackup]:
+    return [backup for backup in catalog.complete_backups(snapshots) if backup.name.application == application]
 
 
 @contextlib.contextmanager
@@ -82,23 +95,42 @@ def describe_backup(here: CommandedNode, backup: CompleteBackup) -> Json:
     }
 
 
-def _choose(snapshots: Sequence[Snapshot], access: Access, id: str) -> CompleteBackup:
+def summarize_backups(here: CommandedNode, backups: Iterable[CompleteBackup]) -> str:
+    """Return what an operator needs to tell a few backups apart, for a message."""
+
+    def summarize(row: Json) -> str:
+        cluster = "this cluster" if row["is_from_this_cluster"] else "another cluster"
+        return f"{row['id']} ({cluster}, {format_duration(row['age_s'])} old, {shown_size(row['size_bytes'])})"
+
+    return listed([summarize(describe_backup(here, backup)) for backup in backups])
+
+
+def choose_backup(
+    here: CommandedNode, snapshots: Sequence[Snapshot], access: Access, id: str, lineage: Lineage | None
+) -> CompleteBackup:
     """Return the backup ``id``. Without one, return the newest, unless it is unclear which cluster's is meant."""
-    name, complete = access.application, catalog.complete_backups(snapshots)
-    found = [backup for backup in complete if backup.name.application == name and id in ("", backup.name.id)]
+    name = access.application
+    found = [backup for backup in backups_of(name, snapshots) if id in ("", backup.name.id)]
     if not found:
-        others = sorted({backup.name.application for backup in complete})
+        others = sorted({backup.name.application for backup in catalog.complete_backups(snapshots)})
         hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else "it has none of Gary's"
         message = f"the repository has no complete backup {id + ' ' if id else ''}of {name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, hint)
-    own = [backup for backup in found if backup.name.deployment == access.deployment]
-    if not own and len({backup.name.deployment for backup in found}) > 1:
-        hint = "choose one with --backup ID; 'gary backups' lists them"
-        raise CommandError(ErrorCode.CONFLICT, f"the repository has backups of {name} from several clusters", hint)
-    return (own or found)[0]
+    if chosen := found[0] if id else default_backup(found, access.deployment, lineage):
+        return chosen
+    newest = newest_of_each_cluster(found).values()
+    cause = (
+        "has backups from several clusters" if len(newest) > 1 else "has none from the cluster that you chose before"
+    )
+    hint = f"add --backup ID; the newest of each cluster: {summarize_backups(here, newest)}"
+    raise CommandError(ErrorCode.CONFLICT, f"cannot choose a backup of {name}: the repository {cause}", hint)
 
 
-def _checked(chosen: CompleteBackup, data: bytes, snapshots: Sequence[Snapshot]) -> Manifest:
+async def read_manifest(
+    here: CommandedNode, access: Access, chosen: CompleteBackup, snapshots: Sequence[Snapshot]
+) -> Manifest:
+    """Raises ``TaskFailed`` unless the manifest is valid, and ``snapshots`` has all its parts."""
+    data = await here.tasks.io(ReadManifest(access, chosen.manifest))
     try:
         manifest = catalog.decode_manifest(data)
     except ValueError as error:

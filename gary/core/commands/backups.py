@@ -7,7 +7,7 @@ references to external secrets and shared networks. ``restore`` gets the images 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from gary import formats
@@ -17,9 +17,18 @@ from gary.core.backups import catalog
 from gary.core.backups.catalog import CompleteBackup, Manifest
 from gary.core.backups.coordination import describe_part, saved_contents
 from gary.core.backups.job import Job
+from gary.core.backups.lineage import lineage_after
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
-from gary.core.commands.backup_choice import backup_settings, check_reachable, describe_backup, read_backup, reporting
+from gary.core.commands.backup_choice import (
+    backup_settings,
+    backups_of,
+    check_reachable,
+    choose_backup,
+    describe_backup,
+    read_manifest,
+    reporting,
+)
 from gary.core.commands.command import Command, Json, deployment_name
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import check_name_available, deploy, parse_spec, permitted
@@ -27,9 +36,10 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots
 from gary.core.deployments.data.backup_history import backup_of
+from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
-from gary.core.tasks import TaskFailed
+from gary.core.tasks import Cancelled, TaskFailed
 from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -82,7 +92,11 @@ class Repositories:
         backup = _settings(here, command, name, deployment)
         _check_restorable(here, name, deployment)
         with self._open(here, command, name, backup, "reading the backup") as access:
-            chosen, manifest = await read_backup(here, access, command["id"] or "", deployment)
+            snapshots = await here.tasks.io(ListSnapshots(access))
+            lineage = None if deployment is None else deployment.state.lineage
+            chosen = choose_backup(here, snapshots, access, command["id"] or "", lineage)
+            manifest = await read_manifest(here, access, chosen, snapshots)
+        others = sorted({each.name.application for each in catalog.complete_backups(snapshots)} - {name})
         spec = _restoring_spec(here, chosen, manifest, backup, deployment)
         return {
             **describe_backup(here, chosen),
@@ -93,6 +107,7 @@ class Repositories:
             "parts": list(map(describe_part, manifest.parts)),
             "left_out": list(manifest.left_out),
             "released": [] if deployment is None else lost_slots(deployment.state, deployment.view(), spec),
+            "missing_applications": [each for each in others if not command.is_confined and _is_missing(here, each)],
             "content": manifest.content,
             "spec": specs.to_json(spec),
         }
@@ -111,14 +126,20 @@ class Repositories:
             check_name_available(deployment, spec, command)
             await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
         with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:
-            stored = {snapshot.id for snapshot in await here.tasks.io(ListSnapshots(access))}
-            if not stored.issuperset(part.snapshot for part in spec.restore.parts):
-                raise TaskFailed("the backup was removed a moment ago")
             if contents:
                 here.supply.stage(access.deployment, contents)
                 await here.tasks.io(RestoreContent(access, content, contents))
+            snapshots = await here.tasks.io(ListSnapshots(access))
+            if not {each.id for each in snapshots}.issuperset(part.snapshot for part in spec.restore.parts):
+                raise TaskFailed("the backup was removed a moment ago")
         _check_restorable(here, name, to_deploy(here, name))
-        return await deploy(here, command, granted)
+        try:
+            answer = await deploy(here, command, granted)
+        except (CommandError, Cancelled):  # A restore that has begun continues after a timeout, or without its client.
+            _record_choice(here, name, spec.restore, backups_of(name, snapshots))
+            raise
+        _record_choice(here, name, spec.restore, backups_of(name, snapshots))
+        return answer
 
     @contextlib.contextmanager
     def _open(self, here: CommandedNode, command: Command, name: str, backup: Backup, step: str) -> Iterator[Access]:
@@ -131,6 +152,25 @@ class Repositories:
                 yield Access(job.id, here.enrolment.id_of(name), name, repository_of(backup))
         finally:
             self._reading -= 1
+
+
+def _record_choice(here: CommandedNode, name: str, restore: Restore, backups: Sequence[CompleteBackup]) -> None:
+    """Record whose backup was chosen, if ``restore`` has begun."""
+    deployment = here.deployments.get(here.enrolment.id_of(name))
+    restored = next((backup for backup in backups if backup.name.id == restore.backup), None)
+    if deployment is None or restored is None or restore_of(deployment.state) != restore:
+        return
+    if lineage := lineage_after(restored, backups, deployment.id, deployment.state.lineage, here.node):
+        draft = deployment.document.draft()
+        draft.record_lineage(lineage)
+        deployment.write(draft, here.clock.now)
+
+
+def _is_missing(here: CommandedNode, name: str) -> bool:
+    try:
+        return to_deploy(here, name) is None
+    except CommandError:  # Other nodes store it, or it is being removed.
+        return False
 
 
 def _application(here: CommandedNode, command: Command, granted: Deployment | None) -> tuple[str, Deployment | None]:

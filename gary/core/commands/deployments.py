@@ -125,6 +125,10 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     spec, answer = await store(command)
     if command.has_flag("take_over"):
         answer = {**answer, "take_over": take_over and take_over.to_json()}
+    if answer["created"] and spec.backup is not None and not is_restore:
+        from gary.core.commands.deploy.deploy_backup_check import backup_warnings
+
+        answer["warnings"] += await backup_warnings(here, spec.name, spec.backup)
     return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployments import change
@@ -31,6 +33,8 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
     try:
         is_stop = command.operation is ops.STOP
         spec = stopped(state.spec, names) if is_stop else started(state.spec, names, by_hand, state.clock)
+        if not is_stop and command["resume"] and spec.backup is not None:
+            spec = replace(spec, backup=replace(spec.backup, is_paused=False))
         encode(spec)
     except SpecError as error:
         message = f"cannot {verb} {listed(sorted(names))}: {error}"

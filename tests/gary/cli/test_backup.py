@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from gary.cli import backup_steps
+from gary.cli.after_restore import missing_steps
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Backup, Restore, Service, Spec, to_json
+from gary.spec import Backup, Network, Restore, Service, Spec, to_json
+from gary.spec.domains import domain_labels
 from gary.spec.repositories import secret_file
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
@@ -70,3 +75,20 @@ def test_invalid_arguments_reach_no_agent(agent: AgentDouble, commands: Prepared
     for arguments in (("shop/db",), repository, (*repository, "--secret-file", str(secret))):
         result = gary(agent, "restore", *arguments)
         assert (result.exit_code, "hunter2" in result.stderr, commands.given) == (2, False, [])
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_a_restore_from_another_cluster_lists_only_what_is_missing(is_prepared: bool) -> None:
+    web = Service("web", image="web", labels=tuple(sorted(domain_labels(["shop.example.com"], None).items())))
+    spec = replace(
+        SPEC, services=(replace(web, networks=("proxy",)),), networks=(Network("proxy", external_name="proxy"),)
+    )
+    found = {"spec": to_json(spec), "repository": "/srv/backups", "missing_applications": ["blog"]}
+    nodes = [{"address": f"192.0.2.{n}:7946", "status": "alive", "only_votes": n == 2} for n in (1, 2)]
+    answer = {"nodes": nodes, "has_proxy": is_prepared, "receivers": [{}] * is_prepared}
+    client: Any = SimpleNamespace(call=lambda operation, **arguments: answer)
+    steps = {step["kind"]: step for step in missing_steps(client, found, Path("my secret"))}
+    assert steps.keys() - {"dns", "application", "grants"} == (set() if is_prepared else {"proxy", "receivers"})
+    assert "point shop.example.com to 192.0.2.1. " in steps["dns"]["what"]
+    assert steps["application"]["command"] == "gary restore blog --repository /srv/backups --secret-file 'my secret'"
+    assert missing_steps(client, {**found, "is_from_this_cluster": True}, None) == []

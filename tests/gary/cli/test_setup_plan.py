@@ -62,10 +62,8 @@ def test_a_context_never_gets_hosts_of_two_clusters():
     remembered, new = running("remembered", is_chosen=False), HostFacts("new")
     with pytest.raises(CommandError, match="is in another cluster"):
         steps(remembered, running("foreign", "two", peers="x"))
-    with pytest.raises(CommandError, match="cannot find the cluster"):
-        involved([HostFacts("reinstalled", is_chosen=False), new], has_other_hosts=True)
     member = running("member", "two", peers="x", is_chosen=False)
-    assert involved([remembered, member, new], has_other_hosts=True) == [member, new]
+    assert involved([remembered, member, new]) == [member, new]
 
 
 @given(st.lists(st.tuples(st.sampled_from("xy"), st.booleans(), st.booleans()), min_size=1, max_size=5))

@@ -17,7 +17,7 @@ def test_only_the_voter_gets_the_setting_and_no_docker_and_the_plan_mentions_its
     class Shell:
         user = "root"
 
-        def __init__(self, address):
+        def __init__(self, address, timeout_s):
             self.address, self.ssh_ip = address, f"192.0.2.{10 + len(calls)}"
             calls[address.name] = {}
 

@@ -18,10 +18,16 @@ def backups(facts: HostFacts) -> Iterable[Finding]:
         if found.age_s is not None:
             last = f"the last complete backup of {name} is {format_duration(found.age_s)} old"
         if found.is_paused:
-            remedy = "deploy the application again, once its original no longer runs elsewhere"
+            resume = shell_command("gary start {} --resume", name)
+            remedy = f"once its original no longer runs elsewhere, run: {resume}"
             yield Finding(
                 "backups", Severity.WARNING, last, "a restore has paused its scheduled backups and jobs", remedy
             )
+        elif found.age_s is None and not found.was_restored:
+            why = "it could not be restored after the loss of a host, and a deploy does not restore earlier backups"
+            look = shell_command("gary restore {} --dry-run", name)
+            remedy = f"if it has lost its data, restore that first (see '{look}'); otherwise run: {now}"
+            yield Finding("backups", Severity.WARNING, f"{last} since it was deployed", why, remedy)
         elif found.warning or found.age_s is None:
             why = found.warning or "it could not be restored after the loss of a host"
             yield Finding("backups", Severity.WARNING, last, why, f"run: {now}")

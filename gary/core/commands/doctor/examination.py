@@ -278,11 +278,13 @@ class _Examination:
             if (backup := backup_history.backup_of(state)) is None or any(of_backups(state, now_s)):
                 continue
             if (record := backup_history.last_record(state, backup)) is None:
-                yield BackupFacts(deployment.name, None, is_paused=backup.is_paused)
+                yield BackupFacts(deployment.name, None, is_paused=backup.is_paused, was_restored=bool(state.restores))
                 continue
             age_s = backup_history.age_s(record, now_s) if record.good else None
             check_age_s = backup_history.check_age_s(record, now_s) if record.check.number else None
-            yield BackupFacts(deployment.name, age_s, record.warning, backup.is_paused, check_age_s)
+            yield BackupFacts(
+                deployment.name, age_s, record.warning, backup.is_paused, check_age_s, bool(state.restores)
+            )
 
     def _failed_downloads(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():

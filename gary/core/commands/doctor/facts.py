@@ -68,6 +68,7 @@ class BackupFacts:
     warning: str = ""
     is_paused: bool = False
     check_age_s: float | None = None
+    was_restored: bool = False
 
 
 @dataclass(frozen=True, slots=True)

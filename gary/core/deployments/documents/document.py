@@ -29,6 +29,7 @@ network. The facts are decoded into a ``state.State``.
   groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   drills/<node>/<source>                 see ``drill_records``; only by <node>
+  lineages/<node>                        see ``lineage_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
@@ -61,6 +62,7 @@ from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecor
 from gary.core.deployments.data.data_findings import DataFinding, decode_findings, encode_findings
 from gary.core.deployments.data.drill_records import DrillRecord, decode_drill, encode_drill
 from gary.core.deployments.data.hostname_records import HostnameRecord
+from gary.core.deployments.data.lineage_records import Lineage, decode_lineage, encode_lineage
 from gary.core.deployments.data.move_records import (
     DataMove,
     MoveReply,
@@ -90,6 +92,7 @@ from gary.core.deployments.documents.document_entries import (
     HOLDS,
     HOMES,
     HOSTNAMES,
+    LINEAGES,
     MEMBERS,
     META,
     MOVES,
@@ -367,6 +370,10 @@ class Draft:
         assert record.node == self._node
         self._writes[DRILLS, f"{record.node}/{record.source}"] = _pack(encode_drill(record))
 
+    def record_lineage(self, record: Lineage) -> None:
+        assert record.node == self._node
+        self._writes[LINEAGES, record.node] = _pack(encode_lineage(record))
+
     def record_restore(self, record: RestoreRecord) -> None:
         assert record.node == self._node
         self._writes[RESTORES, record.node] = _pack(backup_records.encode_restore(record))
@@ -612,6 +619,7 @@ class Document:
             backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, _unpack(raw)))),
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             drills=tuple(registers(DRILLS, lambda key, raw: decode_drill(key, _unpack(raw)))),
+            lineage=max(registers(LINEAGES, lambda key, raw: decode_lineage(key, _unpack(raw))), default=None),
             endings=tuple(registers(ENDINGS, _terminal_status)),
             runs=tuple(registers(RUNS, lambda key, raw: decode_runs(key, _unpack(raw)))),
             holds=tuple(registers(HOLDS, lambda key, raw: decode_hold(key, _unpack(raw)))),

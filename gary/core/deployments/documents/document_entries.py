@@ -40,6 +40,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
   meta/drills/<node>/<source>      the result of the last drill that <node> ran from a copy, or from a backup
+  meta/lineages/<node>             the cluster whose backup an operator has last chosen through <node>
   meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
   meta/seeds/<node>                in an external secret: random bytes, from which its tokens are derived
   meta/ranges/<node>/<network>     the address range of a private network of the deployment
@@ -94,6 +95,7 @@ HOSTNAMES = "hostnames"
 MOVES = "moves"
 NUMBERS = "numbers"
 REDEPLOYED = "redeployed"
+LINEAGES = "lineages"
 RANGES = "ranges"
 RECEIVES = "receives"
 RESTORES = "restores"

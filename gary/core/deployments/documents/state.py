@@ -18,6 +18,7 @@ from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecor
 from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.data.drill_records import DrillRecord
 from gary.core.deployments.data.hostname_records import HostnameRecord
+from gary.core.deployments.data.lineage_records import Lineage
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.data.take_over_records import TakeOver, unfinished
 from gary.core.deployments.data.volume_locations import Home as Home
@@ -220,6 +221,7 @@ class State:
     drills: tuple[DrillRecord, ...] = ()
     backups: tuple[BackupRecord, ...] = ()
     restores: tuple[RestoreRecord, ...] = ()
+    lineage: Lineage | None = None
     endings: tuple[TerminalStatus, ...] = ()
     runs: tuple[RunRecord, ...] = ()
     trials: tuple[UpdateStatus, ...] = ()
