@@ -6,15 +6,17 @@ import base64
 import re
 from collections.abc import Collection, Iterable, Sequence
 
+import msgpack
+
 from gary.core.io.effects import Effect, Notify, Reply
-from gary.core.messaging.messages import Invitation, Snapshot, Sync
+from gary.core.messaging.messages import Invitation, Response, Snapshot, Sync
 from gary.identity import DeploymentId
 from gary.spec import Spec
 from gary.storage.base import AppendChanges, DropDocument, PutRecord, PutSnapshot, Table, Write
 from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
-from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.disk_records import DiskRecords, removed_instances
 from simulations.checkers.frames import changes_of, messages
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN
@@ -23,6 +25,7 @@ from simulations.host import Host
 
 START_SIZE = 4
 _PASSWORD = LOGIN.fields["password"].encode()
+_SEARCH_REPLY_KEY = msgpack.packb("similar")
 
 
 class Canaries:
@@ -55,11 +58,15 @@ class Scope(Checker):
         self._disk_log = disk_log
         self._canaries = Canaries(canaries)
         self._documents: dict[bytes, set[DeploymentId]] = {word: set() for word in self._canaries.words}
+        self._removed_names: set[tuple[str, bytes]] = set()
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, Send):  # Nearly all effects are sends, and ``match`` is slow.
             for word in self._canaries.found_in(effect.frame):
-                self._check_canary(cluster, host, effect.peer.node, word)
+                if self._names_removed_data(host, effect.frame, word):
+                    self._removed_names.add((effect.peer.node, word))
+                else:
+                    self._check_canary(cluster, host, effect.peer.node, word)
             if effect.lane is Lane.BULK and self._disk_log.durable and not effect.peer.node.startswith(GUEST):
                 self._check_frame(cluster, host, effect.peer.node, effect.frame)
             return
@@ -89,6 +96,14 @@ class Scope(Checker):
                 case _:
                     for word in self._canaries.found_in(repr(write).encode()):
                         self.found(cluster, f"{host.name} stored {word!r} on disk outside a deployment's document")
+
+    def _names_removed_data(self, host: Host, frame: bytes, word: bytes) -> bool:
+        """Whether ``word`` is a removed application's name, and ``frame`` answers a deploy's search for such data."""
+        bodies = (each.body for each in messages(frame) if isinstance(each, Response))
+        if host.agent is None or not any(word in body and _SEARCH_REPLY_KEY in body for body in bodies):
+            return False
+        id = host.agent.here.enrolment.id_of(word.decode(errors="replace"))
+        return any(removed_instances(each, id) for each in self._disk_log.hosts.get(id, {}).values())
 
     def _check_canary(self, cluster: Cluster, host: Host, to: str, word: bytes) -> None:
         if to.startswith(GUEST):
@@ -138,7 +153,7 @@ class Scope(Checker):
         for word in self._canaries.found_in(text.encode()):
             if word in FORMS:
                 self.found(cluster, f"{output} of {host.name} reveals the value of a secret, config or file")
-            elif not self._may_see(host, host.node, word):
+            elif not self._may_see(host, host.node, word) and (host.node, word) not in self._removed_names:
                 self.found(
                     cluster,
                     f"{output} of {host.name} reveals {word!r}, although the node is not a member of that deployment",
