@@ -116,7 +116,7 @@ def _failed(app: str, status: Answer, restore: Answer) -> NotConverged:
     causes += [f"{slot} needs a host of its own; add one" for slot in as_strings(restore.get("needs_host"))]
     advice = f"The agents keep trying. To follow them: {shell_command('gary status {} --watch', app)}"
     if not all(row.get("is_retried") for row in failures):
-        advice = f"A failed load is not repeated. Remove the cause, then run: {shell_command('gary restore {}', app)}"
+        advice = f"Gary has given up the load. Remove the cause, then run: {shell_command('gary restore {}', app)}"
     waiting = ", ".join(as_strings(restore.get("waiting")))
     lines = (f"  {line}" for line in causes or problem_lines(status))
     return NotConverged(f"{app}: the data of {waiting} is not restored.", *lines, advice)

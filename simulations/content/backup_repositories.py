@@ -157,7 +157,8 @@ class BackupRepositories:
     def _save_dump(self, host: Host, request: SaveDump) -> Steps[Saved]:
         found = yield from self._use(host, request.access, TRANSFER_S)
         container = self._running(host, request.container, request.command)
-        return _add(found, StoredSnapshot(request.tags, (Run(host.name, container.labels.slot, self._clock.now),)))
+        saved = _add(found, StoredSnapshot(request.tags, (Run(host.name, container.labels.slot, self._clock.now),)))
+        return Saved(saved.snapshot, 1024) if request.command == ("dump-nothing",) else saved
 
     def _running(self, host: Host, id: str, command: tuple[str, ...]) -> Container:
         """Return the container in which a command runs. The command ``false`` fails."""

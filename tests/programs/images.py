@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import tarfile
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tests.engines.debian_packages import DOWNLOAD_TIMEOUT_S, suite
@@ -80,6 +80,11 @@ def _conda_forge(packages: Sequence[str], *patterns: str) -> list[bytes]:
     return [*_debian("libc6"), _layer(root, sorted(path for pattern in patterns for path in prefix.glob(pattern)))]
 
 
+def _postgresql_with_tools() -> list[bytes]:
+    files, tools = postgresql(), ("pg_dump", "pg_dumpall", "pg_isready", "pg_restore")
+    return [image_archive(*files, *(str(Path(files[0]).with_name(tool)) for tool in tools))]
+
+
 def _layer(root: Path, paths: Sequence[Path]) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -98,6 +103,7 @@ POSTGRES = Image(
     environment=["PGDATA=/var/lib/postgresql/data"],
     stop_signal="SIGINT",
 )
+POSTGRES_WITH_INIT = replace(POSTGRES, name="postgres-with-init", layers=_postgresql_with_tools)
 REDIS = Image("redis", lambda: _installed("redis-server", "redis-cli"), "redis-server", ["/data"], directory="/data")
 NEWER_REDIS = Image(
     "newer-redis",
@@ -107,6 +113,16 @@ NEWER_REDIS = Image(
     directory="/data",
 )
 MARIADB = Image("mariadb", lambda: [image_archive(), mariadb_layer()], "mariadbd", ["/var/lib/mysql"])
+MARIADB_WITH_INIT = replace(
+    MARIADB, name="mariadb-with-init", layers=lambda: _debian("mariadb-client", "mariadb-server-core")
+)
+_MYSQL_FILES = ("bin/mysql", "bin/mysqladmin", "bin/mysqld", "bin/mysqldump", "lib/*.so*", "lib/plugin", "share/mysql")
+MYSQL_WITH_INIT = Image(
+    "mysql-with-init",
+    lambda: _conda_forge(["mysql-server=8.4", "mysql-client=8.4"], *_MYSQL_FILES),
+    "mysqld --basedir=/opt/conda",
+    volumes=["/var/lib/mysql"],
+)
 WORDPRESS = Image(
     "wordpress",
     lambda: _debian("wordpress", "apache2", "libapache2-mod-php", "php-mysql", "php-xml"),

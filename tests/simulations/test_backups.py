@@ -301,20 +301,6 @@ def test_a_dump_needs_no_stop_and_dependants_wait_for_its_load() -> None:
     assert len(it.store.loads) == 1
 
 
-def test_an_interrupted_load_is_not_repeated_on_the_same_data() -> None:
-    it = Site(shop(DUMPING, WEB))
-    it.backup()
-    it.restore()
-    it.until(lambda: it.store.loads)
-    it.cluster.restart(it.host("db/1"))
-    it.cluster.run(60.0)
-    (failure,) = it.status()["restore"]["failures"]
-    assert (failure["is_retried"], len(it.store.loads), list(it.cluster.running())) == (False, 1, ["db/1"])
-    it.restore()
-    it.until(it.is_restored)
-    assert (it.starts[0], len(it.store.loads)) == (("db/1", ()), 2)
-
-
 def test_a_failed_dump_is_loud_and_does_not_count() -> None:
     it = Site(shop(replace(DUMPING, backup=BackupMethod(dump=("false",), load=("load",)))))
     changes = []

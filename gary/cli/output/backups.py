@@ -71,13 +71,17 @@ def plan_lines(plan: Answer) -> list[str]:
     ]
 
 
+def _set_aside_line(row: Answer, label: str) -> str:
+    return f"{'data of a failed load' if row.get('is_partial') else label} on {row.get('node_name')}: {row.get('name')}"
+
+
 def restored_lines(plan: Answer) -> list[str]:
     name = cell(plan.get("name"))
     if "set_aside" in plan:
         lines = [f"{name}: restored from backup {cell(plan.get('id'))}"]
     else:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
-    lines += [f"  previous data on {row.get('node_name')}: {row.get('name')}" for row in rows_of(plan, "set_aside")]
+    lines += [f"  {_set_aside_line(row, 'previous data')}" for row in rows_of(plan, "set_aside")]
     if missing := rows_of(plan, "missing"):
         lines += ["", "Still missing:"]
     for step in missing:
@@ -105,4 +109,4 @@ def status_lines(status: Answer) -> list[str]:
     if waiting := ", ".join(as_strings(restore.get("waiting"))):
         lines.append(f"restoring backup {cell(restore.get('backup'))}: waiting for {waiting}")
     kept = rows_of(restore, "set_aside")
-    return [*lines, *(f"data from before the restore, on {row.get('node_name')}: {row.get('name')}" for row in kept)]
+    return [*lines, *(_set_aside_line(row, "data from before the restore,") for row in kept)]

@@ -101,11 +101,16 @@ class BackupRun:
         self._stopped: list[Json] = []
         self._removed = 0
         self._warning = ""
+        self._slot_warnings: list[str] = []
 
     @property
     def is_saving(self) -> bool:
         """Whether the run still needs the application's data to stay where it is."""
         return self.job.is_running and not self.only_opens and self._manifest is None
+
+    @property
+    def _warnings(self) -> list[str]:
+        return list(filter(None, (self._warning, *self._slot_warnings)))
 
     def start(self, ended: Callable[[], None]) -> None:
         late = f"gave up after {DURATION_S_MAX / 3600:g} hours"
@@ -134,7 +139,7 @@ class BackupRun:
             "stopped": self._stopped,
             "left_out": list(self._manifest.left_out),
             "removed_backups": self._removed,
-            "warnings": list(filter(None, (self._warning,))),
+            "warnings": self._warnings,
         }
         return {"id": self.name.id, "result": result}
 
@@ -211,6 +216,8 @@ class BackupRun:
         match response:
             case {"parts": parts, "stopped": [*slots], "stopped_s": float(stopped_s)}:
                 self._stopped += [{"slot": str(slot), "seconds": round(stopped_s, 1)} for slot in slots]
+                if isinstance(warnings := response.get("warnings"), list):  # Gary 0.16 sends none.
+                    self._slot_warnings += map(str, warnings)
                 try:
                     return list_of(part_from_json)(parts, "parts")
                 except SpecError as error:
@@ -273,8 +280,8 @@ class BackupRun:
         record = replace(record, check=max(record.check, self._check))
         if self._manifest is not None and not failure:
             record = replace(record, good=self.name.id, good_at_s=self.name.started_s, size_bytes=self._size_bytes)
-            record = replace(record, warning=self._warning, good_ahead_s=self.name.started_s - self._date_s)
-            message = "; ".join(filter(None, (f"backup {self.name.id} is complete", self._warning)))
+            record = replace(record, warning="; ".join(self._warnings), good_ahead_s=self.name.started_s - self._date_s)
+            message = "; ".join(filter(None, (f"backup {self.name.id} is complete", record.warning)))
             here.events.tell("backup", message, deployment=deployment.name)
         elif failure:
             here.counters["backups_failed"] += 1

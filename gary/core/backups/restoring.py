@@ -6,10 +6,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from gary.core.backups.dumps import REPEAT_DELAYS_S, load_command, obstacle_to_repeat
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
-from gary.core.backups.planning import data_of, method_of, replaceable_data
+from gary.core.backups.planning import data_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.data import restores
@@ -36,7 +37,8 @@ _INTERRUPTED = "the agent stopped during the load"
 class Restorer:
     """This node's part in the restore with the ID ``restore``. It runs one ``job`` at a time.
 
-    A failure to restore files is retried. A failed load is not, because it has left part of the dump in the service.
+    A failure to restore files is retried. A failed load has left part of the dump in the service, so the slot's empty
+    volumes are placed again before the next one.
     """
 
     def __init__(self, here: BackupNode, deployment: Deployment, restore: str) -> None:
@@ -64,7 +66,8 @@ class Restorer:
             return
         record = self._record()
         if record.loading:
-            self._write(replace(record, loading="", failed=(*record.failed, (record.loading, _INTERRUPTED))))
+            self._record_failed_load(record.loading, _INTERRUPTED)
+            state, record = self._deployment.state, self._record()
         missing, clashing = restores.missing_files(state, here.node), restores.clashing_slots(state, here.node)
         for slot, parts in restores.unfinished(state).items():
             dump, is_new = restores.dump_in(parts), slot not in dict(self._record().failed)
@@ -74,8 +77,10 @@ class Restorer:
         due = {slot: parts for slot, parts in missing.items() if slot in promised - clashing}
         if due and here.clock.now >= self._retry_at:
             # Groups may use the same ordinary volume on the way to their live data, so each has a job of its own.
-            first = restores.store_of(state, next(iter(due)))
-            due = {slot: parts for slot, parts in due.items() if restores.store_of(state, slot) == first}
+            # So do repeated loads, whose data must not be listed as the data from before the restore.
+            kinds = {slot: (restores.store_of(state, slot), slot in record.repeated) for slot in due}
+            first = next(iter(kinds.values()))
+            due = {slot: parts for slot, parts in due.items() if kinds[slot] == first}
             parts = {index: part for parts in due.values() for index, part in parts.items()}
             self._start(tuple(due), partial(self._place, source, parts))
 
@@ -137,11 +142,14 @@ class Restorer:
         supervisor.stopped_for_now = dict.fromkeys(self._slots, restores.RESTORING)
         try:
             record = self._record()
-            placed, names = (*record.placed, *parts), (*record.set_aside, *set_aside)
-            await wait_for(self._write, replace(record, placed=placed, failure="", set_aside=names))
+            if self._slots[0] in record.repeated:
+                label, record = "data of the failed load", replace(record, partial=(*record.partial, *set_aside))
+            else:
+                label, record = "previous data", replace(record, set_aside=(*record.set_aside, *set_aside))
+            await wait_for(self._write, replace(record, placed=(*record.placed, *parts), failure=""))
         finally:
             supervisor.stopped_for_now = {}
-        kept = f"; the previous data is kept as {', '.join(set_aside)}" if set_aside else ""
+        kept = f"; the {label} is kept as {', '.join(set_aside)}" if set_aside else ""
         self._tell(f"restored the files of {', '.join(self._slots)}{kept}")
 
     async def _download_and_switch(self, job: Job, source: PartSource, parts: Sequence[BackupPart]) -> tuple[str, ...]:
@@ -167,21 +175,43 @@ class Restorer:
         return set_aside
 
     async def _load(self, source: PartSource, dump: BackupPart, container: str, job: Job) -> None:
-        slot, job.step = dump.name, restores.LOADING
+        slot = dump.name
+        if repeats := self._record().repeated.count(slot):
+            job.step = "waiting to load its dump again, after a failed attempt"
+            await job.tasks.sleep(REPEAT_DELAYS_S[:repeats][-1])
+            if self._healthy_container(slot) != container:
+                return
+        job.step = restores.LOADING
         try:
             await wait_for(self._write, replace(self._record(), loading=slot))
-            if not (command := method_of(self._deployment.state, slot).load):
+            if not (command := load_command(self._deployment.state, slot)):
                 raise TaskFailed("the service has no load command")
             access = source.access(job)
             await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command))
         except (TaskFailed, Cancelled) as error:
             if self._is_current:
-                record = self._record()
-                self._write(replace(record, loading="", failed=(*record.failed, (slot, str(error)))))
-            self._tell(f"cannot load the dump of {slot}: {error}")
+                self._record_failed_load(slot, str(error))
             return
         self._write(replace(self._record(), loading="", done=(*self._record().done, slot)))
         self._tell(f"loaded the dump of {slot}")
+
+    def _record_failed_load(self, slot: Slot, reason: str) -> None:
+        """Record the slot's parts as missing, so that its restore begins again, or else give up."""
+        state, record = self._deployment.state, replace(self._record(), loading="")
+        parts, attempts = restores.unfinished(state).get(slot, {}), record.repeated.count(slot) + 1
+        is_last = attempts > len(REPEAT_DELAYS_S)
+        if (
+            obstacle := f"it has failed {attempts} times"
+            if is_last
+            else obstacle_to_repeat(state, slot, parts.values())
+        ):
+            reason += f" (not repeated: {obstacle})"
+            self._write(replace(record, failed=(*record.failed, (slot, reason))))
+        else:
+            reason += "; trying again with empty volumes"
+            placed = tuple(index for index in record.placed if index not in parts)
+            self._write(replace(record, placed=placed, repeated=(*record.repeated, slot)))
+        self._tell(f"cannot load the dump of {slot}: {reason}")
 
     @property
     def _is_current(self) -> bool:

@@ -66,7 +66,7 @@ def test_a_failed_load_ends_the_wait_with_its_reason(agent: AgentDouble, command
     result = gary(agent, "restore", "shop")
     assert result.exit_code == 1
     assert "db/1 on n1: the command exited with code 3" in result.stderr
-    assert "A failed load is not repeated" in result.stderr
+    assert "Gary has given up the load" in result.stderr
 
 
 def test_invalid_arguments_reach_no_agent(agent: AgentDouble, commands: PreparedCommands, tmp_path: Path) -> None:

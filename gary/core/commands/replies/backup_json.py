@@ -57,7 +57,12 @@ def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
             for slot, reason, is_retried in (*retried, *((slot, why, False) for slot, why in record.failed))
             if slot in own
         ]
-    set_aside = [{"node_name": names(record.node), "name": name} for record in records for name in record.set_aside]
+    set_aside = [
+        {"node_name": names(record.node), "name": name, "is_partial": is_partial}
+        for record in records
+        for kept, is_partial in ((record.set_aside, False), (record.partial, True))
+        for name in kept
+    ]
     clashing = sorted(slot for node in state.holders for slot in restores.clashing_slots(state, node))
     progress = {"waiting": list(pending), "needs_host": clashing, "failures": failures, "set_aside": set_aside}
     return {"restore": {"id": restore.id, "backup": restore.backup, **progress}}

@@ -30,7 +30,7 @@ class BackupRecord:
     - ``repository``: a hash of the repository's address. ``is_opened``: the repository has existed.
     - ``since_s``, ``at_s``: when backups to this repository began, and when the last attempt ended.
     - ``good``, ``good_at_s``, ``size_bytes``: the last complete backup, if any.
-    - ``failure``: why the last attempt failed. ``warning``: why it could not check or remove old backups.
+    - ``failure``: why the last attempt failed. ``warning``: small dumps, or why no old backup was removed.
     - ``ahead_s``, ``good_ahead_s``: how far ``at_s`` and ``good_at_s`` were ahead of the clock. Those two order the
       records, so they grow even if a clock is set back.
     """
@@ -66,6 +66,7 @@ class RestoreRecord:
     - ``done``: the slots that have begun to use their restored data, so that no node restores it again.
     - ``loading``: the slot whose dump is being loaded. ``failed``: the slots whose load failed, with the reasons.
     - ``failure``: why the last attempt to restore files failed. ``set_aside``: the new names of the replaced data.
+    - ``repeated``: a slot for each load that failed and is repeated. ``partial``: the new names of those loads' data.
     """
 
     node: NodeId
@@ -76,6 +77,8 @@ class RestoreRecord:
     failed: tuple[tuple[Slot, str], ...] = ()
     failure: str = ""
     set_aside: tuple[str, ...] = ()
+    repeated: tuple[Slot, ...] = ()
+    partial: tuple[str, ...] = ()
 
 
 def encode_backup(record: BackupRecord) -> list[object]:
@@ -127,17 +130,25 @@ def _with_dates(record: BackupRecord, trailing: Sequence[object]) -> BackupRecor
 def encode_restore(record: RestoreRecord) -> list[object]:
     failed = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in record.failed}
     failure = record.failure[:REASON_LENGTH_MAX]
-    return [record.restore, record.placed, record.done, record.loading, failed, failure, record.set_aside]
+    repeats = [record.repeated, record.partial]
+    return [record.restore, record.placed, record.done, record.loading, failed, failure, record.set_aside, repeats]
 
 
 def decode_restore(node: str, fields: object) -> RestoreRecord:
     """Decode the result of ``encode_restore``. Raises ``ValueError`` if it is malformed."""
     match fields:
-        case [str(restore), [*placed], [*done], str(loading), dict(failed), str(failure), [*set_aside], *_] if (
+        case [str(restore), [*placed], [*done], str(loading), dict(failed), str(failure), [*set_aside], *rest] if (
             is_node_id(node)
         ):
             indexes = tuple(index for index in placed if isinstance(index, int))
             reasons = tuple((str(slot), str(reason)) for slot, reason in failed.items())
             slots, names = tuple(map(str, done)), tuple(map(str, set_aside))
-            return RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names)
+            return RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names, *_repeats(rest))
     raise ValueError("invalid record of a restore")
+
+
+def _repeats(trailing: Sequence[object]) -> tuple[tuple[Slot, ...], tuple[str, ...]]:
+    match trailing:
+        case [[[*repeated], [*partial], *_], *_]:
+            return tuple(map(str, repeated)), tuple(map(str, partial))
+    return (), ()  # Gary 0.16 repeats no load.

@@ -1,0 +1,30 @@
+# As in the public image, init scripts run on a temporary server without TCP, and root needs its password.
+# healthcheck.sh logs in with a random password that is stored in the volume.
+set -- "$@" --user=nobody --datadir=/var/lib/mysql --skip-name-resolve
+mkdir -p -m 777 /run/mysqld
+cat > /bin/healthcheck.sh <<'SCRIPT'
+#!/bin/sh
+[ "$(mariadb -u healthcheck "-p$(cat /var/lib/mysql/.password)" -Ne 'SELECT @@skip_networking')" = 0 ]
+SCRIPT
+chmod +x /bin/healthcheck.sh
+if [ ! -e /var/lib/mysql/mysql ]; then
+    chown nobody /var/lib/mysql
+    cat /proc/sys/kernel/random/uuid > /var/lib/mysql/.password
+    {
+        printf '%s;\n' 'CREATE DATABASE mysql' 'USE mysql' 'SET @auth_root_socket = NULL'
+        for part in system_tables performance_tables system_tables_data sys_schema; do
+            cat "/usr/share/mysql/mysql_$part.sql"
+        done
+    } | "$@" --bootstrap
+    "$@" --skip-networking &
+    until mariadb -e 'DO 1' 2> /dev/null; do sleep 0.2; done
+    cat - /docker-entrypoint-initdb.d/*.sql <<SQL | mariadb
+SET PASSWORD = PASSWORD('${MARIADB_ROOT_PASSWORD:-$(cat "$MARIADB_ROOT_PASSWORD_FILE")}');
+CREATE USER healthcheck@localhost IDENTIFIED BY '$(cat /var/lib/mysql/.password)';
+CREATE DATABASE $MARIADB_DATABASE;
+USE $MARIADB_DATABASE;
+SQL
+    kill $!
+    wait
+fi
+exec "$@"

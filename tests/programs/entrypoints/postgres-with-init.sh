@@ -1,0 +1,18 @@
+# As in the public image, init scripts run on a temporary server without TCP, and local clients need no password.
+mkdir -p -m 777 /var/run/postgresql
+if [ ! -e "$PGDATA/PG_VERSION" ]; then
+    user=${POSTGRES_USER:-postgres}
+    database=${POSTGRES_DB:-$user}
+    chown postgres "$PGDATA"
+    echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" > /tmp/password
+    busybox su postgres -c "initdb --no-locale --no-sync --encoding=UTF8 --username=$user --pwfile=/tmp/password"
+    echo 'host all all all scram-sha-256' >> "$PGDATA/pg_hba.conf"
+    printf '%s\n' "listen_addresses = '*'" 'jit = off' 'fsync = off' >> "$PGDATA/postgresql.conf"
+    busybox su postgres -c 'exec postgres -c listen_addresses=' &
+    until pg_isready -q; do sleep 0.1; done
+    [ "$database" = postgres ] || psql -U "$user" -c "CREATE DATABASE $database" postgres
+    cat /docker-entrypoint-initdb.d/*.sql | psql -U "$user" -v ON_ERROR_STOP=1 "$database"
+    kill -INT $!
+    wait
+fi
+exec busybox su postgres -c "exec $*"

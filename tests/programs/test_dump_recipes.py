@@ -1,0 +1,153 @@
+"""The recipes in ``docs/operating/database-dumps.md`` restore real databases whose init scripts run again."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.engines.hosts import Host, cluster
+from tests.engines.releases import REPOSITORY
+from tests.engines.requirement import backup_tools, require_engines
+from tests.programs import images
+from tests.programs.images import Image
+
+pytestmark = pytest.mark.engine
+
+GUIDE = REPOSITORY / "docs" / "operating" / "database-dumps.md"
+PASSWORD = "change me"
+ORDERS = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1);"
+TIMEOUT_S = 400.0
+
+
+@dataclass(frozen=True)
+class Shop:
+    host: Host
+    directory: Path
+
+    def deploy(self, heading: str, image: Image, init: str, **changes: Any) -> None:
+        """Deploy the guide's file under ``heading``, with an init script and a secret that has the password."""
+        (text,) = re.findall(rf"## {heading}\n\n```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+        file = yaml.safe_load(text)
+        db = file["services"]["db"]
+        db |= {"image": f"{image.name}:test", "pull_policy": "never", "secrets": ["password"], **changes}
+        db["healthcheck"]["interval"] = "500ms"
+        db["volumes"].append("./init.sql:/docker-entrypoint-initdb.d/init.sql:ro")
+        file["name"] = "shop"
+        file["secrets"] = {name: {"file": name} for name in ("backup", "password")}
+        file["x-gary"] = {"backup": {"repository": f"{self.directory}/repository", "secret": "backup"}}
+        files = {"compose.yaml": yaml.safe_dump(file), "init.sql": init, "backup": "RESTIC_PASSWORD=one"}
+        for name, content in (files | {"password": PASSWORD}).items():
+            (self.directory / name).write_text(f"{content}\n")
+        image.give_to(self.host)
+        done = self.host.agent.run("deploy", str(self.directory / "compose.yaml"), timeout_s=TIMEOUT_S)
+        assert done.exit_code == 0, done.talk + self.host.agent.run("logs", "shop/db").output
+
+    def gary(self, command: str) -> Any:
+        return self.host.agent.gary(command, "shop", timeout_s=TIMEOUT_S)
+
+    def restore(self) -> int:
+        """Restore the newest backup, and return how many loads failed."""
+        return sum(row["is_partial"] for row in self.gary("restore")["set_aside"])
+
+    def run(self, *command: str) -> list[str]:
+        (container,) = (each for each in self.host.running() if each.slot == "db/1")
+        return self.host.docker("exec", container.id, *command).splitlines()
+
+    def psql(self, connection: str, *statements: str) -> list[str]:
+        return self.run("psql", "-qAt", "-vON_ERROR_STOP=1", connection, *(f"-c{each}" for each in statements))
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    require_engines()
+    backup_tools()
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory, cluster(1) as hosts:
+        yield Shop(hosts.start_agents(1)[0], Path(directory))
+
+
+@pytest.mark.parametrize(
+    "environment",
+    [
+        {"POSTGRES_DB": "shop", "POSTGRES_USER": "Shop-admin", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"},
+        pytest.param({"POSTGRES_PASSWORD": PASSWORD}, marks=pytest.mark.soak),
+    ],
+    ids=("named", "defaults"),
+)
+def test_postgresql_gets_back_exactly_its_databases_and_roles(shop: Shop, environment: dict[str, str]) -> None:
+    init = f"{ORDERS} CREATE ROLE former; CREATE ROLE reader; GRANT SELECT ON orders TO reader; CREATE DATABASE former;"
+    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, init, environment=environment)
+    user = environment.get("POSTGRES_USER", "postgres")
+    admin = f"user={user} dbname={environment.get('POSTGRES_DB', user)}"
+    clerk = "host=db.1 user=clerk password=two dbname=books"
+    shop.psql(admin, "UPDATE orders SET id = 2", "DROP DATABASE former", "DROP ROLE former")
+    shop.psql(admin, "CREATE USER clerk PASSWORD 'two'", "CREATE DATABASE books OWNER clerk")
+    note = f'CREATE ROLE "{user}";'
+    shop.psql(clerk, f"CREATE TABLE notes AS SELECT '{note}' FROM generate_series(1, 1000)")
+    assert shop.gary("backup")["warnings"] == []
+    shop.psql(admin, "DELETE FROM orders")
+
+    assert shop.restore() == 0
+    assert shop.psql(admin, "SET ROLE reader", "TABLE orders") == ["2"]
+    assert shop.psql(clerk, "TABLE notes") == [note] * 1000
+    assert "former" not in shop.psql(admin, "SELECT datname FROM pg_database", "SELECT rolname FROM pg_roles")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("load", "failures"),
+    [
+        ("pg_restore -U postgres -d postgres --exit-on-error", 0),
+        ("sh -c 'psql -U postgres -c \"SELECT pg_sleep(5)\" && pg_restore -U postgres -d postgres --clean'", 1),
+    ],
+    ids=("of Gary 0.16", "cut off"),
+)
+def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, load: str, failures: int) -> None:
+    changes = {
+        "environment": {"POSTGRES_PASSWORD": PASSWORD},
+        "healthcheck": {"test": "pg_isready", "start_period": "1m", "retries": 60},
+        "x-gary": {"backup": {"dump": "pg_dump -U postgres -Fc postgres", "load": load}},
+    }
+    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, f"SELECT pg_sleep(4); {ORDERS}", **changes)
+    shop.run("sh", "-c", "until pg_isready -h 127.0.0.1; do sleep 0.2; done")
+    shop.psql("user=postgres", "UPDATE orders SET id = 2")
+    assert "the dump of db/1 has only" in shop.gary("backup")["warnings"][0]
+    assert shop.restore() == failures
+    assert shop.psql("user=postgres", "TABLE orders") == ["2"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("suffix", "value"), [("", PASSWORD), ("_FILE", "/run/secrets/password")], ids=("env", "file"))
+@pytest.mark.parametrize("name", ["MariaDB", "MySQL"])
+def test_mariadb_and_mysql_get_back_exactly_their_databases_and_users(
+    shop: Shop, name: str, suffix: str, value: str
+) -> None:
+    def sql(statements: str, user: str = "root", password: str = PASSWORD) -> list[str]:
+        return shop.run(name.lower(), f"-u{user}", f"-p{password}", "-Ne", statements)
+
+    image = images.MYSQL_WITH_INIT if name == "MySQL" else images.MARIADB_WITH_INIT
+    environment = {f"{name.upper()}_DATABASE": "shop", f"{name.upper()}_ROOT_PASSWORD{suffix}": value}
+    init = f"{ORDERS} CREATE TABLE former (id int); CREATE DATABASE former; CREATE USER former; DO SLEEP(3);"
+    shop.deploy(name, image, init, environment=environment)
+    sql("""UPDATE shop.orders SET id = 2; DROP TABLE shop.former; DROP DATABASE former; DROP USER former;
+        CREATE DATABASE books; CREATE USER clerk IDENTIFIED BY 'two'; GRANT ALL ON books.* TO clerk""")
+    books = """USE books; CREATE TABLE notes (note blob); INSERT INTO notes VALUES (0x00FF0D0A27);
+        CREATE VIEW a AS SELECT * FROM notes; CREATE VIEW b AS SELECT * FROM a;
+        CREATE PROCEDURE list_notes() SELECT HEX(note) FROM b;
+        CREATE EVENT yearly ON SCHEDULE EVERY 1 YEAR DO DO 1"""
+    sql(books, "clerk", "two")
+    assert shop.gary("backup")["warnings"] == []
+    sql("DELETE FROM shop.orders")
+
+    assert shop.restore() == 0
+    assert sql("SELECT * FROM shop.orders; SELECT event_name FROM information_schema.events") == ["2", "yearly"]
+    assert sql("CALL books.list_notes()", "clerk", "two") == ["00FF0D0A27"]
+    assert "former" not in sql("SHOW DATABASES; SHOW TABLES FROM shop; SELECT user FROM mysql.user")
+    if name == "MariaDB":
+        shop.run("healthcheck.sh")
