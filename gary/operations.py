@@ -28,6 +28,8 @@ from gary.roles import Role
 LEAVE_TIMEOUT_S = 120.0
 DRAIN_TIMEOUT_S = 120.0
 REBALANCE_TIMEOUT_S = 600.0
+DRILL_TIMEOUT_S = 3600.0
+NEWEST_BACKUP = "newest"
 
 
 class Caller(Flag):
@@ -435,6 +437,18 @@ EXPORT_LEFT_DATA = Operation(
 END_LEFT_GROUPS = Operation(
     "end_left_groups", {_NODE: "replication.export_host:learn_ends"}, "", _ID, Field("records", mapping)
 )
+
+# Drills
+
+DRILL = Operation(
+    "drill",
+    {_ADMIN: "drill.operation:route", _MEMBER: "drill.operation:run"},
+    f"{_POST}/drill",
+    *(Field("backup", text(64), None), Field("checks", array, None), Field("keep", flag, False)),
+    Field("timeout_s", seconds(days_max=7), DRILL_TIMEOUT_S),
+    traits=_STREAMS,
+)
+RUN_CHECK = Operation("run_check", {_MEMBER: "drill.checks:run"}, "", _SLOT, Field("command", strings))
 
 # Backups
 

@@ -25,6 +25,8 @@ class Program(ABC):
 
     name: ClassVar[str]
     images: ClassVar[Sequence[Image]]
+    count: ClassVar[str]
+    """A value for ``gary drill --check`` that prints the number of records."""
     syncs: ClassVar[bool] = True
     """Whether the program syncs a record to disk within a second. Otherwise a power cut may lose it."""
 
@@ -46,6 +48,7 @@ class Program(ABC):
 
 class PostgreSQL(Program):
     name = "postgresql"
+    count = "postgres=psql -At postgresql://postgres:change-me@postgres -c 'SELECT count(*) FROM records'"
     images = (images.POSTGRES,)
 
     def set_up(self) -> None:
@@ -64,6 +67,7 @@ class PostgreSQL(Program):
 
 class Redis(Program):
     name = "redis"
+    count = "redis=redis-cli -e -h redis SCARD records"
     images = (images.REDIS,)
 
     def set_up(self) -> None:
@@ -83,6 +87,7 @@ class Sentinel(Program):
     """Before each write the master hangs for 15 s, and the Sentinels must promote the replica."""
 
     name = "sentinel"
+    count = "sentinel-1=redis-cli -e -h redis-1 SCARD records"
     images = (images.REDIS,)
 
     def set_up(self) -> None:
@@ -127,6 +132,10 @@ class WordPress(Program):
     """A record is a post with an uploaded file, through WordPress's XML-RPC API. PHP does not sync the file."""
 
     name = "wordpress"
+    count = (
+        "mariadb=mariadb -N -h mariadb -u wordpress -pchange-me wordpress -e "
+        """'SELECT count(DISTINCT post_title) FROM wp_posts WHERE post_status = "draft" AND post_type = "post"'"""
+    )
     images = (images.WORDPRESS, images.MARIADB)
     syncs = False
 
@@ -166,6 +175,10 @@ class WordPress(Program):
 
 class MongoDB(Program):
     name = "mongodb"
+    count = (
+        "client=python3 -c 'import pymongo; "
+        """print(len(pymongo.MongoClient("mongodb://mongo/?replicaSet=rs0").test.records.distinct("name")))'"""
+    )
     images = (images.MONGO, images.PYMONGO)
 
     def set_up(self) -> None:
@@ -186,6 +199,7 @@ class RabbitMQ(Program):
     """A record is a persistent message in a durable queue."""
 
     name = "rabbitmq"
+    count = "rabbitmq=rabbitmqadmin --host=rabbitmq --format=tsv list queues messages | grep '^[1-9]'"
     images = (images.RABBITMQ,)
 
     def set_up(self) -> None:
@@ -207,6 +221,7 @@ class Prometheus(Program):
     """A record is a time series that the exporter serves until it is scraped. Prometheus rarely syncs its log."""
 
     name = "prometheus"
+    count = "prometheus=promtool query instant http://prometheus:9090 'last_over_time(record[1d])' | grep -c name="
     images = (images.PROMETHEUS,)
     syncs = False
 
@@ -228,6 +243,7 @@ class Mosquitto(Program):
     """A record is a retained message. Mosquitto syncs each new database file, but not its new name."""
 
     name = "mosquitto"
+    count = "mosquitto=mosquitto_sub -h mosquitto -t 'records/#' -W 2 -v | grep -c records/"
     images = (images.MOSQUITTO,)
     syncs = False
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from tests.engines.hosts import Cluster, cluster, in_parallel
@@ -14,6 +16,7 @@ from tests.programs.clients import Program
 from tests.programs.project import TIMEOUT_S, Project, directory_on_disks
 
 RECORDS_PER_STEP = 10
+READ_PAUSE_S = 1.0
 BEFORE_POWER_CUT_S = 2.0
 """The time from the last write to a power cut. Redis and Mosquitto save once a second."""
 _YAML_BLOCK = re.compile(r"^  services:\n(  .*\n)+", re.MULTILINE)
@@ -70,6 +73,41 @@ class Journey:
             self._check(program, "replication")
 
         self._each(turn_on)
+
+    def drill(self) -> None:
+        """Drill from a copy and from a backup."""
+
+        def both(program: Program) -> None:
+            project = program.project
+            self._origin.machine.outside(project.file.with_name("backup.env")).write_text("RESTIC_PASSWORD=test\n")
+            with project.editing() as file:
+                file["x-gary"]["backup"] = {"repository": f"{project.file.parent}-backups", "secret": "backup"}
+                file["secrets"] = {"backup": {"file": "backup.env"}}
+            project.deploy()
+            time.sleep(BEFORE_POWER_CUT_S)
+            self._wait_for_copies(project, time.monotonic())
+            self._drill_under_load(program)
+            self._origin.agent.gary("backup", project.name, timeout_s=2 * TIMEOUT_S)
+            self._drill_under_load(program, "--backup")
+            self._check(program, "drill")
+
+        self._each(both)
+
+    def _drill_under_load(self, program: Program, *flags: str) -> None:
+        """Assert that the drill has all records, and that each request of a client of the original succeeds."""
+        command, records = ("drill", program.name, *flags, "--check", program.count, "--json"), self._records[program]
+        program.project.retry(program.read, "a read before the drill")
+        with ThreadPoolExecutor() as pool:
+            drill = pool.submit(self._origin.agent.run, *command, timeout_s=2 * TIMEOUT_S)
+            while not wait([drill], timeout=READ_PAUSE_S).done:
+                assert program.read() == records
+        assert drill.result().exit_code == 0, drill.result().output
+        report = json.loads(drill.result().output)
+        print(
+            f"{program.name}: drill from a {report['source']}: healthy after {report['healthy_after_s']} s", flush=True
+        )
+        (check,) = report["checks"]
+        assert int(check["drill"]["output"]) == int(check["live"]["output"]) >= len(records)
 
     def fail_over(self) -> None:
         """Cut the power once ``gary status`` shows that the copies are current. The host boots after the check."""

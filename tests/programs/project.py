@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import yaml
 
+from gary.spec.drills import drill_name
 from tests.engines.agents import CLI_TIMEOUT_S
 from tests.engines.engines import RunningContainer
 from tests.engines.hosts import Cluster, Host
@@ -59,13 +60,13 @@ class Project:
         self.origin.machine.outside(self.file).write_text(yaml.safe_dump(contents))
 
     def container(self, service: str) -> tuple[Host, RunningContainer]:
-        """Return the only running container of a service, and its host. Raises ``NotReadyError``."""
+        """Return the only running container of a service outside a drill, and its host. Raises ``NotReadyError``."""
         found = [
             (host, container)
             for host in self.hosts.hosts
             if host.is_on
             for container in host.engine.containers()
-            if _service_of(container) == service
+            if _service_of(container) == service and drill_name(self.name) not in container.name
         ]
         if len(found) != 1:
             raise NotReadyError(f"{service} has {len(found)} running containers")

@@ -11,18 +11,22 @@ pytestmark = pytest.mark.engine
 
 
 @pytest.mark.parametrize(
-    "programs",
+    ("programs", "has_drills"),
     [
-        pytest.param((PostgreSQL, Redis), id="postgresql-and-redis"),
-        *(pytest.param((program,), id=program.name, marks=pytest.mark.soak) for program in PROGRAMS),
+        pytest.param((PostgreSQL, Redis), False, id="postgresql-and-redis"),
+        *(pytest.param((program,), True, id=program.name, marks=pytest.mark.soak) for program in PROGRAMS),
     ],
 )
-def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(programs: tuple[type[Program], ...]) -> None:
+def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(
+    programs: tuple[type[Program], ...], has_drills: bool
+) -> None:
     with journey(*programs) as steps:
         steps.start_under_compose()
         steps.cut_power_under_compose()
         steps.take_over()
         steps.replicate()
+        if has_drills:
+            steps.drill()
         steps.fail_over()
         steps.move_back()
         steps.return_to_compose()

@@ -67,8 +67,10 @@ def on(service: Service, host: str) -> Service:
 class Site:
     """A watched cluster. ``starts`` has each container start, with the data that it found."""
 
-    def __init__(self, spec: Spec | None, *, hosts: int = 3, seed: int = 1, after: Site | None = None) -> None:
-        self.cluster = cluster = cluster_of(hosts, seed)
+    def __init__(
+        self, spec: Spec | None, *, hosts: int = 3, seed: int = 1, after: Site | None = None, **options: Any
+    ) -> None:
+        self.cluster = cluster = cluster_of(hosts, seed, **options)
         self.store = cluster.transfer_service.backups
         self.safely = Safely(b"shop")
         self.starts: list[tuple[str, Contents]] = []

@@ -20,7 +20,8 @@ _DEPLOY = f"""
     rollback run scale secret start start_run stop
 """
 _ADMIN = (
-    f"{_DEPLOY} accept grant grant_role promote read_backup release remove remove_snapshot restore restore_snapshot"
+    f"{_DEPLOY} accept drill grant grant_role promote read_backup release remove remove_snapshot restore "
+    "restore_snapshot"
 )
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
@@ -52,6 +53,7 @@ PERMITTED = {
     "unknown key for the cluster": "",
     "other node": _NODES,
     "member": f"""
+        drill run_check
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
@@ -65,6 +67,9 @@ AFTER_0_14 = {
     "accept_findings",
     "check_addresses",
     "check_grant",
+    "drill",
+    "run_check",
+    "measure_live",
     "revoke_key",
     "end_run",
     "export_ca",

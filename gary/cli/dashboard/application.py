@@ -15,6 +15,7 @@ from gary.cli.dashboard.timeline import timeline
 from gary.cli.output.addresses import port_list
 from gary.cli.output.backups import age, status_lines
 from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
+from gary.cli.output.drills import drill_lines
 from gary.cli.output.events import event_line
 from gary.cli.output.problems import causes_with_fixes, other_titles
 from gary.cli.output.replica_table import displayed_slots, problem_lines
@@ -58,6 +59,7 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
         _copies(app, status),
         _losses(data, app) if status.get("replication") else None,
         _backups(app, status),
+        _drills(app, status),
         _schedules(status),
         _endpoints(data, app, status),
         _history(data, app),
@@ -162,6 +164,17 @@ def _backups(app: str, status: Answer) -> Node:
     head = tag("p", badge(state), f" The last backup was made {age(last['age_s'])}." if last else None)
     commands = [("Back up now", shell_command("gary backup {}", app)), ("List", shell_command("gary backups {}", app))]
     return section("Backups", head, lines(status_lines(status)), actions(commands))
+
+
+def _drills(app: str, status: Answer) -> Node:
+    if status.get("drill_of"):
+        return section("Drills", lines(drill_lines(status)))
+    commands = [("From a copy", shell_command("gary drill {}", app))] if status.get("replication") else []
+    commands += [("From a backup", shell_command("gary drill {} --backup", app))] if status.get("backup") else []
+    if not (drills := rows_of(status, "drills")) and not commands:
+        return None
+    state = "none yet" if not drills else "passed" if all(row["passed"] for row in drills) else "failed"
+    return section("Drills", tag("p", badge(state)), lines(drill_lines(status)), actions(commands))
 
 
 def _schedules(status: Answer) -> Node:

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from urllib.parse import quote
 
 _KINDS: Final = {
-    **dict.fromkeys(("whole", "healthy", "completed", "alive", "succeeded", "moves", "current"), "good"),
+    **dict.fromkeys(("whole", "healthy", "completed", "alive", "succeeded", "moves", "current", "passed"), "good"),
     **dict.fromkeys(("degraded", "failing", "failed", "dead", "down", "late", "damaged", "held"), "bad"),
     **dict.fromkeys(("stays down", "does not fit", "rolled back", "missed", "overdue", "unreachable"), "bad"),
     **dict.fromkeys(("stopped", "left", "expelled", "replaced", "ends", "withdrawn", "exited"), "off"),

@@ -12,6 +12,7 @@ from gary.cli.client import Answer
 from gary.cli.output.addresses import address_parts
 from gary.cli.output.backups import status_lines
 from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, local_time, ratio, rows_of, short_id
+from gary.cli.output.drills import drill_lines
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
@@ -58,6 +59,8 @@ def status_page(answer: Answer, losses: Sequence[str] = ()) -> RenderableType:
         parts += ["", Text("Moves", PENDING), *map(indented, lines)]
     if lines := status_lines(answer):
         parts += ["", Text("Backups"), *map(indented, lines)]
+    if lines := drill_lines(answer):
+        parts += ["", Text("Drills"), *map(indented, lines)]
     if lines := _service_labels(answer):
         parts += ["", Text("Labels"), *map(indented, lines)]
     if keys := list(as_strings(answer.get("operators"))):

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gary.core.backups.drill_removal import ends_with_command, remove_drill
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
 from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, last_record
 from gary.core.deployments.deployment import Deployment
@@ -106,7 +107,7 @@ class BackupManager:
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)
         is_known = deployment in self._work or deployment in self.drill_sources
-        if is_known or (held is not None and backup_of(held.state) is not None):
+        if is_known or (held is not None and (backup_of(held.state) is not None or ends_with_command(held.state))):
             self._touched[deployment] = None
 
     def consider(self) -> None:
@@ -123,6 +124,9 @@ class BackupManager:
                 self.work_for(deployment).advance(backup)
             elif deployment is not None and source is not None:
                 self.work_for(deployment).advance_restore(source)
+            elif deployment is not None and ends_with_command(deployment.state):
+                remove_drill(deployment, self._node.clock.now)
+                self._node.evaluate(id)
 
     def work_for(self, deployment: Deployment) -> BackupWork:
         if deployment.id not in self._work:

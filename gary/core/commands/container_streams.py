@@ -37,7 +37,7 @@ _ACTIONS = {
 async def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """Reply with a ticket for the replica ``slot``, or for the first one if ``slot`` is only a service."""
     check_is_application(deployment)
-    kind, promise = _kind(command), _find_replica(here, deployment, command["slot"])
+    kind, promise = _kind(command), find_replica(here, deployment, command["slot"])
     if (profile := here.cluster.profile(promise.node)) is not None:
         check_has_streams(profile.version, f"{here.cluster.display_name(promise.node)}, which runs {promise.slot},")
     arguments: Json = {"slot": promise.slot, "kind": kind.value, "privileged": command.has_flag("privileged")}
@@ -57,7 +57,7 @@ async def offer(here: CommandedNode, command: Command, deployment: Deployment) -
     """Reply with a ticket for one stream to a local container, and log who got it."""
     slot, kind, is_privileged, owner = command["slot"], _kind(command), command["privileged"], forwarded_owner(command)
     await wait_for_first_listing(here)
-    name, container = here.settings.name, _running_container(here, deployment, slot)
+    name, container = here.settings.name, running_container(here, deployment, slot)
     if here.engines.runtime_of(container.id) == RuntimeName.PROCESS:
         message = f"{slot} is a plain process on {name}, not a container"
         raise CommandError(ErrorCode.REFUSED, message, f"log in to {name} to reach its files and ports")
@@ -77,7 +77,7 @@ async def offer(here: CommandedNode, command: Command, deployment: Deployment) -
     return {**asdict(ticket), "node": here.node, "node_name": name, "slot": slot}
 
 
-def _running_container(here: CommandedNode, deployment: Deployment, slot: Slot) -> Container:
+def running_container(here: CommandedNode, deployment: Deployment, slot: Slot) -> Container:
     of_slot = (container for container in here.engines.containers(deployment.id) if container.labels.slot == slot)
     running = [container for container in of_slot if container.state is ContainerState.RUNNING]
     if not running:
@@ -89,7 +89,7 @@ def _running_container(here: CommandedNode, deployment: Deployment, slot: Slot) 
     return max(running, key=lambda container: (not here.engines.is_being_stopped(container), container.started_at_s))
 
 
-def _find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> Promise:
+def find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> Promise:
     """Return the promise of the replica that a user means. Of a service's replicas, the first healthy one is taken."""
     state, (service, _, replica) = deployment.state, wanted.partition("/")
     if replica:

@@ -20,6 +20,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_held
 from gary.core.commands.replies import status_json
 from gary.core.commands.replies.backup_json import backup_status
+from gary.core.commands.replies.drill_json import drill_status
 from gary.core.commands.replies.grant_json import grant_row
 from gary.core.commands.replies.move_json import move_row
 from gary.core.commands.replies.schedule_json import schedules
@@ -73,6 +74,7 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
         "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
         "schedules": schedules(state, view, names, here.clock.wall_s()),
         **backup_status(state, here.clock.wall_s(), names),
+        **drill_status(state, here.clock.wall_s(), names),
         **({"replication": GroupJson(here, deployment).groups(surveys)} if surveys else {}),
         "large_files": content.copies(state, view, names, reports, of_images=False),
         "networks": networks.overview(state, here.networks.shared(state)),

@@ -1,0 +1,41 @@
+"""``gary drill`` passes on its options, shows both instances side by side, and exits with the result."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import gary
+
+
+@pytest.mark.parametrize(
+    ("line", "backup"),
+    [("shop", None), ("shop --backup", "newest"), ("--backup shop", "newest"), ("shop --backup 3fa9c2d1", "3fa9c2d1")],
+)
+def test_the_backup_id_is_optional(agent: AgentDouble, commands: PreparedCommands, line: str, backup: str) -> None:
+    commands.answers = {"drill": [{"passed": True}]}
+    assert gary(agent, "drill", *line.split()).exit_code == 0
+    assert commands.given[-1][1]["backup"] == backup
+
+
+def test_a_check_runs_in_a_shell_unless_it_is_a_json_array(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"drill": [{"passed": True}]}
+    gary(agent, "drill", "shop", "--check", "db=[ a = a ]", "--check", 'db/2=["count"]')
+    assert commands.given[-1][1]["checks"] == [
+        {"service": "db", "command": ["/bin/sh", "-c", "[ a = a ]"]},
+        {"service": "db/2", "command": ["count"]},
+    ]
+    assert gary(agent, "drill", "shop", "--check", "psql --user=x").exit_code == 2
+
+
+def test_a_failed_drill_has_a_report_and_exits_with_1(agent: AgentDouble, commands: PreparedCommands) -> None:
+    check = {"service": "db", "command": ["count"], "drill": {"output": "0\n"}, "live": {"output": "12\x1b\n"}}
+    volume = {"name": "shop_data", "slot": "db/1", "size_bytes": 2048, "files": 0, "live_files": None}
+    report = {"name": "shop", "passed": False, "failures": ["why"], "checks": [check], "volumes": [volume]}
+    commands.answers = {"drill": [{"progress": "choosing a host"}, report]}
+    shown, as_json = gary(agent, "drill", "shop"), gary(agent, "drill", "shop", "--json")
+    lines = {" ".join(line.split()) for line in shown.stdout.splitlines()}
+    assert lines >= {"shop_data db/1 2 KiB - 0 -", "0 12\\x1b", "shop: the drill FAILED", "why"}
+    assert (shown.exit_code, as_json.exit_code, json.loads(as_json.stdout)) == (1, 1, report)
