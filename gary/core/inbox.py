@@ -74,7 +74,7 @@ class Inbox:
             case Response():
                 here.requests.response(sender, message)
             case More():
-                self._serving.more(sender, message)
+                self._serving.more(sender, message, lambda response: here.outbox.send(sender, response))
                 here.requests.ask_for_more()
             case Cancel(id):
                 known = self._serving.cancel(sender, id)

@@ -31,6 +31,7 @@ OF_ONE_REMEMBERED_MAX = 128
 ANSWER_SIZE_BYTES_REMEMBERED_MAX = 64 * 1024
 OPEN_MAX = 1024
 PACED = "paced"
+_FORGOTTEN = "forgotten"
 FIRST_WINDOW = 2
 """The number of items of a paced response that are sent before the client grants more."""
 WINDOW = 16
@@ -150,9 +151,12 @@ class Requests:
         pending.streaming = not response.last
         if response.last:
             del self._open[response.id]
+        failure = error_in(item)
+        if failure is not None and failure.details.get(_FORGOTTEN):
+            pending.failed(PeerLost(failure.code, failure.message))
+            return
         if lost:
             pending.heard({"lost": lost}, False)
-        failure = error_in(item)
         if failure is not None:
             # Drop the details: clients trust those of their own agent, but another node could send anything.
             pending.failed(CommandError(failure.code, failure.message, failure.hint))
@@ -311,10 +315,15 @@ class RequestServer:
         """Return the number of tracked requests."""
         return len(self._known)
 
-    def more(self, sender: NodeId, more: More) -> None:
+    def more(self, sender: NodeId, more: More, send: Callable[[Response], None]) -> None:
+        """Extend a window, or else end the stream. Nothing else tells the client of a quick restart of this node."""
         known = self._known.get((sender, more.id))
         if known is not None:
             known.more(more.until)
+            return
+        message = "the response was cut off: the agent that sent it has restarted or is overloaded"
+        error = CommandError(ErrorCode.UNAVAILABLE, message, details={_FORGOTTEN: True})
+        send(Response(more.id, more.until, True, msgpack.packb(error.to_json())))
 
     def cancel(self, sender: NodeId, id: int) -> RemoteResponder | None:
         known = self._known.get((sender, id))
