@@ -14,8 +14,8 @@ from tests.engines import test_backups
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host
 from tests.engines.streams import User, read_until
-from tests.interrupts import interrupt
 from tests.engines.test_backups import IMAGE, READY_WITHIN_S, check, deploy, run_in, service
+from tests.interrupts import interrupt
 
 pytestmark = pytest.mark.engine
 project = test_backups.project
