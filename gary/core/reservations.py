@@ -6,12 +6,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from gary.core.deployments.documents.state import State
 from gary.core.host.resources import Requirement
 from gary.identity import DeploymentId
 
 
 class HeldDeployment(Protocol):
     """A deployment that may have replicas on this node."""
+
+    @property
+    def state(self) -> State: ...
 
     def requirements(self) -> Sequence[Requirement]:
         """Return the resources that each replica on this node needs."""

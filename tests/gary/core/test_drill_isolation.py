@@ -47,7 +47,7 @@ def isolated(*services):
 MOUNTS = [
     *map(bind, ("/srv", "/srv/db", "/srv/db/wal", "/etc/ssl", "/tmp", "/dev/null", "/srv/../run/docker.sock")),
     bind(f"{DRILL.path_prefix}x/../../shop/data"),
-    bind("/home/shop/conf", beside="conf", payload=Payload.of(b"tar"), flags=("rshared",)),
+    bind("/projects/shop/conf", beside="conf", payload=Payload.of(b"tar"), flags=("rshared",)),
     *(volume(""), volume("data"), volume("", external_name="blog_data"), volume("old", external_name="shop_old")),
     volume(f"{DRILL.token}-data", external_name="shop_data"),
     volume("nfs", options=(("type", "nfs"),)),
@@ -118,8 +118,8 @@ def test_paths_keep_their_nesting_and_are_the_same_from_every_checkout():
         reader = service("web", bind(f"{project}/data/files", read_only=True))
         return [each.mounts[0].source for each in isolated(writer, reader).spec.services]
 
-    outer, _ = paths("/home/ann")
-    assert paths("/home/bob") == [outer, f"{outer}/files"]
+    outer, _ = paths("/projects/ann")
+    assert paths("/projects/bob") == [outer, f"{outer}/files"]
 
 
 def test_replicas_with_data_keep_their_own_data_and_names():
