@@ -33,6 +33,7 @@ from gossip.dialler import Dial, Dialler, advertised_address, join_address, spli
 from gossip.errors import TransportError
 from gossip.framing import Hello
 from gossip.handshake_limiter import HandshakeLimiter
+from gossip.nng_dates import ignore_dates
 from gossip.nng_endpoints import Endpoints
 from gossip.tcp_cork import Corks
 from gossip.tcp_sockets import TcpSockets, TcpState
@@ -362,6 +363,8 @@ def _tls(credentials: Credentials) -> _Tls:
         tls = _Tls(pynng.TLSConfig(server, **options), pynng.TLSConfig(client, server_name=SERVER_NAME, **options))
         for config in (tls.server, tls.client):
             pynng.check_err(lib.nng_tls_config_version(config._tls_config, _TLS_VERSION, _TLS_VERSION))
+            if credentials.ignores_dates:
+                ignore_dates(config._tls_config)
         return tls
     except pynng.NNGException as error:
         raise TransportError(f"invalid TLS credentials: {str(error).lower()}") from error

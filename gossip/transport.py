@@ -172,11 +172,14 @@ class Credentials:
     """A node's TLS certificate, its private key, and the root certificates that it trusts, all in PEM format.
 
     The common name of ``certificate`` is the node id, and its alternative names are those from ``server_names``.
+    With ``ignores_dates``, a transport should also accept certificates that have expired or are not valid yet, so that
+    a wrong clock disconnects no node.
     """
 
     certificate: str
     key: str = field(repr=False)
     roots: tuple[str, ...]
+    ignores_dates: bool = False
 
 
 @dataclass(frozen=True, slots=True)

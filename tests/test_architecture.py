@@ -26,7 +26,7 @@ MAY_IMPORT = {
     "simulations": {"simulations", "gary", "gossip", "crdt"},
 }
 ONLY_IN = {
-    "pynng": ("gossip/nng.py", "gossip/nng_endpoints.py"),
+    "pynng": ("gossip/nng.py", "gossip/nng_dates.py", "gossip/nng_endpoints.py"),
     "automerge": ("crdt/",),
     "aiodocker": ("gary/runtime/docker_connection.py",),
     "typer": ("gary/cli/",),

@@ -21,10 +21,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from gary.core.io.certificate_requests import (
-    BACKDATED_DAYS,
     LENGTH_SIZE_BYTES,
     NUMBER_SIZE_BYTES,
-    YEARS,
     CaCreated,
     CaRotated,
     Certified,
@@ -43,6 +41,10 @@ from gary.core.io.certificate_requests import (
     encode_refusal,
 )
 from gossip.transport import server_names
+
+VALID_FROM = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+VALID_UNTIL = datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC)
+"""Only the ledger ends trust. These dates suit every clock of a peer that checks them, as Gary 0.16 does."""
 
 
 def main() -> int:
@@ -99,15 +101,14 @@ def answer(request: IssuerRequest) -> IssuerResponse:
 def _certificate(
     subject: str, public: ec.EllipticCurvePublicKey, issuer: str, key: ec.EllipticCurvePrivateKey, *, is_root: bool
 ) -> x509.Certificate:
-    begin = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=BACKDATED_DAYS)
     builder = (
         x509.CertificateBuilder()
         .subject_name(_name(subject))
         .issuer_name(_name(issuer))
         .public_key(public)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begin)
-        .not_valid_after(begin + datetime.timedelta(days=YEARS * 365.25))
+        .not_valid_before(VALID_FROM)
+        .not_valid_after(VALID_UNTIL)
         .add_extension(x509.BasicConstraints(is_root, None), critical=True)
     )
     if not is_root:

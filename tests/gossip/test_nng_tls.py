@@ -71,6 +71,25 @@ async def test_an_untrusted_peer_is_rejected_and_counted(stranger: str) -> None:
         assert {frame.sender for frame in one.heard.frames} == {THIRD}
 
 
+@pytest.mark.parametrize("age_days", [-30, 4000])
+async def test_ignoring_dates_accepts_any_date_but_no_other_root(age_days: int) -> None:
+    class Dated(Authority):
+        def _sign(self, *arguments: Any, **options: Any) -> Any:
+            return super()._sign(*arguments, **options | {"age_days": age_days})
+
+    def node(id: str, issuer: Authority) -> Any:
+        return started(id, replace(issuer.credentials(id, trusts=(own.root,)), ignores_dates=True))
+
+    own = Dated()
+    async with node(ONE, own) as one, node(OTHER, own) as other, node(THIRD, Dated()) as stranger:
+        stranger.tell(one, b"let me in")
+        one.tell(stranger, b"a secret")
+        await eventually(lambda: counted(one) > 0 and one.transport.counters()["dials_failed"] > 0)
+        other.tell(one, b"hello")
+        await one.heard.frame(b"hello")
+        assert ({frame.sender for frame in one.heard.frames}, stranger.heard.frames) == ({OTHER}, [])
+
+
 @pytest.mark.parametrize("part", ["certificate", "key", "roots"])
 async def test_new_credentials_that_are_none_change_nothing(authority: Authority, part: str) -> None:
     bad: Any = ("no root",) if part == "roots" else "no pem"

@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from gary.errors import StorageFailed
-from gossip import Peer
-from gossip.transport import NOT_TRUSTED
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, Tap, app, cluster_of, is_whole, per_host, runs, settled
@@ -102,29 +100,6 @@ def test_a_new_node_does_not_start_on_a_full_disk() -> None:
     cluster = Cluster(1, seed=1)
     with pytest.raises(StorageFailed, match=f"{FULL}.*free up space"):
         boot_with_full_disk(cluster, cluster.hosts[0])
-
-
-def test_a_node_whose_clock_is_two_years_behind_reports_the_clock_and_not_the_root_ca() -> None:
-    cluster = cluster_of(3, seed=1)
-    host, peer = cluster.hosts[0], Peer("", cluster.hosts[1].address)
-    host.wall_skew_s = -731 * 86_400.0
-    cluster.cut(host)  # Simulated certificates have no validity dates.
-    cluster.restart(host)
-    for _ in range(3):
-        cluster.run(1.0)
-        cluster.act(host, lambda agent, now: agent.unreachable(peer, NOT_TRUSTED, now))
-    found = doctor_problems(cluster, host)
-    assert list(found) == ["clock", "members"]
-    assert "2 years behind" in found["clock"]["what"]
-    assert "'clock'" in found["members"]["remedy"]
-
-    host.wall_skew_s = 0.0
-    cluster.heal()
-    cluster.run(20.0)
-    behind, recovered = event_messages(host, "clock")
-    assert "731 days behind" in behind
-    assert "no longer" in recovered
-    assert (event_messages(host, "trust"), doctor_problems(cluster, host)) == ([], {})
 
 
 def test_doctor_names_the_lost_peers_and_the_fix_after_all_addresses_change() -> None:

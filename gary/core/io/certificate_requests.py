@@ -14,11 +14,6 @@ import msgpack
 
 from gary.core.io.base import IoRequest, T
 
-YEARS = 10
-"""The lifetime of certificates. It is long so that a missed renewal cannot break a cluster; the ledger revokes nodes.
-"""
-BACKDATED_DAYS = 2
-"""Certificates are backdated so that hosts whose clocks are behind accept them."""
 NUMBER_SIZE_BYTES = 32
 MESSAGE_SIZE_BYTES_MAX = 1 << 20
 LENGTH_SIZE_BYTES = 4

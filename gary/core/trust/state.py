@@ -155,7 +155,7 @@ class TrustState:
     def credentials(self, wall_s: float) -> Credentials:
         """Return this node's TLS certificate and key, with the CAs that are trusted at the Unix time ``wall_s``."""
         roots = tuple(root.certificate for root in self.ledger.trusted(wall_s))
-        return Credentials(self.tls.certificate, self.tls.key, roots)
+        return Credentials(self.tls.certificate, self.tls.key, roots, ignores_dates=True)
 
     def chain(self, root: bytes, certificate: str) -> str:
         """Append cross-signed CA certificates to ``certificate``, for peers that know only CAs older than ``root``."""

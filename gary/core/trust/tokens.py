@@ -57,7 +57,7 @@ class Token:
 
     def credentials(self, guest_key: str) -> Credentials:
         """Return the TLS credentials for sending a join request. ``guest_key`` is derived from ``guest_number``."""
-        return Credentials(self.guest_certificate, guest_key, (self.root_certificate,))
+        return Credentials(self.guest_certificate, guest_key, (self.root_certificate,), ignores_dates=True)
 
 
 def write(token: Token) -> str:

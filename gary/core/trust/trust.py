@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.io.certificate_requests import BACKDATED_DAYS, CertifyGuest
+from gary.core.io.certificate_requests import CertifyGuest
 from gary.core.io.io_requests import InstallCredentials
 from gary.core.messaging.messages import CertificateExchange, LedgerStatements
 from gary.core.stored.stored_records import put_peer
@@ -53,10 +53,6 @@ INVITATION_ID_SIZE_BYTES = 16
 TELL_AGAIN_S = 600.0
 REFUSED_S = 60.0
 """How long a peer's rejection of this node's certificate counts. Retries come sooner, so a lasting one is renewed."""
-CLOCK_AGAIN_S = 2.0
-"""How often a clock that is behind is checked again."""
-DAY_S = 86_400
-SET_CLOCK = "correct the clock with 'timedatectl set-ntp true', and the node rejoins automatically"
 REINVITE = "To rejoin, run 'gary invite' on another node, then 'gary join --token-file FILE' here."
 
 
@@ -70,7 +66,6 @@ class Trust:
         self.ca_rotation = CaRotation(here, self.ledger_sync.publish)
         self._warnings = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
-        self._is_watching_clock = False
         self._pin: Pin | None = None
 
     def start(self) -> None:
@@ -137,7 +132,7 @@ class Trust:
         """Diagnose a failed connection to the peer at ``address``, and log an event if certificates are the cause.
 
         If no peer is reachable and one rejects this node's certificate, the CA was probably rotated while this node was
-        down. A clock that is so far behind that certificates are not valid yet causes the same TLS error.
+        down.
         """
         here = self._node
         if not (reason.startswith(NOT_TRUSTED) and address in here.enrolment.addresses):
@@ -145,42 +140,14 @@ class Trust:
         self.hold.rejected_by(address)
         if not here.cluster.is_isolated:
             return
-        if self.clock_behind_s:
-            self._warn_about_clock()
-            return
         self._refused_at = here.clock.now
         if self._warnings.allows("refused", here.clock.now):
             message = (
                 "other nodes reject this node's certificate, probably because the cluster's CA was rotated while "
                 "it was down."
             )
-            here.events.tell(
-                "trust",
-                f"{message} {REINVITE} A clock that is wrong by days, here or on those nodes, has the same effect.",
-            )
-
-    @property
-    def clock_behind_s(self) -> float:
-        """A lower bound on how many seconds this host's clock is behind, if that blocks TLS to peers; otherwise 0."""
-        here = self._node
-        behind_s = here.standing.tls.made_s - here.clock.wall_s()
-        return behind_s if behind_s > BACKDATED_DAYS * DAY_S and here.cluster.is_isolated else 0.0
-
-    def _warn_about_clock(self) -> None:
-        here = self._node
-        if self._warnings.allows("clock", here.clock.now):
-            message = f"this host's clock is at least {self.clock_behind_s / DAY_S:.0f} days behind"
-            here.events.tell("clock", f"{message}, so the cluster's certificates are not valid yet here; {SET_CLOCK}")
-        if not self._is_watching_clock:
-            self._watch_clock()
-
-    def _watch_clock(self) -> None:
-        self._is_watching_clock = bool(self.clock_behind_s)
-        if self._is_watching_clock:
-            self._node.clock.after(CLOCK_AGAIN_S, lambda now: self._watch_clock())
-        else:
-            self._node.events.tell("clock", "this host's clock no longer prevents connections to other nodes")
-            self.renewal.clock_was_set()
+            other_cause = "A wrong clock on nodes with Gary 0.16 or older has the same effect."
+            here.events.tell("trust", f"{message} {REINVITE} {other_cause}")
 
     @property
     def is_left_behind(self) -> bool:

@@ -46,7 +46,6 @@ from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.core.task_host import TaskHost
 
 OK, WARNING, PROBLEM = Severity
-YEAR_S = 365.25 * 86_400.0
 DISK = DiskFacts("/var/lib/gary", FREE_BYTES_LOW, FREE_FILES_LOW)
 PEER = PeerFacts("node-b", "1.0", 1)
 OTHER = PeerFacts("node-c", "1.0", 1)
@@ -63,8 +62,8 @@ def _dials(*failures: tuple[str, ...]) -> HostFacts:
     return HostFacts(address="10.0.0.1:7946", dials=dials)
 
 
-def _trust(age_s: float = 1 * YEAR_S, **facts: Any) -> HostFacts:
-    return HostFacts(trust=TrustFacts(age_s, 10 * YEAR_S, **{"is_present": True, "vouches": True, **facts}))
+def _trust(**facts: Any) -> HostFacts:
+    return HostFacts(trust=TrustFacts(**{"is_present": True, "vouches": True, **facts}))
 
 
 REFUSED = ("10.0.0.1:7947: connection refused",)
@@ -111,11 +110,7 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (HostFacts(health=HealthFacts(0, 0)), "health", OK, "in time"),
         (HostFacts(health=HealthFacts(2, 3)), "health", OK, "stalled 3 times"),
         (HostFacts(health=HealthFacts(7, 3)), "health", WARNING, "stalled 3 times"),
-        (_trust(), "certificate", OK, "valid for 9 years"),
-        (_trust(age_s=9.5 * YEAR_S), "certificate", WARNING, "expires in 183 days"),
-        (_trust(age_s=9.99 * YEAR_S), "certificate", PROBLEM, "gary rotate"),
-        (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "has expired"),
-        (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "gary invite"),
+        (_trust(), "certificate", OK, "from the current root CA"),
         (_trust(is_present=False), "certificate", WARNING, "issued by an old root CA"),
         (_trust(is_refused=True), "certificate", PROBLEM, "gary invite"),
         (_trust(), "roots", OK, "this node holds the CA key"),

@@ -1,8 +1,9 @@
-"""Tests of real agents that restart with a slow clock or new addresses. Only real certificates have validity dates."""
+"""Tests of real agents that restart with a wrong clock or new addresses. Only real certificates have validity dates."""
 
 from __future__ import annotations
 
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ class AgentWithClock(RealAgent):
     """An agent whose wall clock can be changed while it runs."""
 
     def set_clock(self, ahead_days: int) -> None:
+        self.directory.mkdir(exist_ok=True)
         draft = self.directory / "clock.new"
         draft.write_text(f"{ahead_days:+}d\n")
         draft.replace(self.directory / "clock")
@@ -55,22 +57,19 @@ def sees_its_peer(agent: RealAgent) -> bool:
     return bool(finding(agent, "members")["what"] == "the other node is alive")
 
 
-def test_an_agent_with_a_slow_clock_reports_it_and_rejoins_once_the_clock_is_set(directory: Path) -> None:
+def test_agents_join_and_reconnect_whatever_their_clocks_say(directory: Path) -> None:
     require_other_clocks()
-    with RealAgent(directory / "one") as one:
-        with RealAgent(directory / "two") as two:
-            join(one, two)
-        slow = AgentWithClock(two.directory)
-        slow.set_clock(-731)
-        with slow:
-            slow.until(
-                lambda: "clock is at least 731 days behind" in slow.log.read_text(),
-                "the log does not mention the clock",
-            )
-            assert "2 years behind" in finding(slow, "clock")["what"]
-            assert "CA was rotated" not in slow.log.read_text()
-            slow.set_clock(0)
-            slow.until(lambda: sees_its_peer(slow), "the agent did not rejoin")
+    one, two = AgentWithClock(directory / "one"), AgentWithClock(directory / "two")
+    one.set_clock(11 * 365)
+    two.set_clock(-int(time.time() / 86_400))
+    with one, two:
+        join(one, two)
+        two.until(lambda: sees_its_peer(one) and sees_its_peer(two), "the agent in 1970 did not join")
+        assert "behind" in finding(two, "clock")["what"]
+    for agent in (one, two):
+        agent.set_clock(-30)
+    with one, two:
+        two.until(lambda: sees_its_peer(one) and sees_its_peer(two), "the agents did not reconnect")
 
 
 def test_agents_that_all_have_new_addresses_join_again_without_a_token(directory: Path) -> None:

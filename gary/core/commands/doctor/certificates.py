@@ -9,31 +9,22 @@ from gary.core.commands.doctor.findings import Finding, Severity, format_duratio
 from gary.core.commands.node_names import listed
 from gary.core.trust.hold_texts import HOLD_EFFECT, HOLD_OVERRIDE
 
-CERTIFICATE_LOW_S = 365 * 86_400.0
-CERTIFICATE_MIN_S = 30 * 86_400.0
 _REINVITE = (
     "run 'gary invite' on another node, then 'gary join --token-file FILE' here; this node keeps its deployments"
 )
 
 
 def certificate(facts: HostFacts) -> Iterable[Finding]:
-    """Check that peers accept this node's certificate, and that it is current and not about to expire."""
+    """Check that peers accept this node's certificate, and that it is current."""
     trust = facts.trust
     if trust is None:
         return
-    left_s = trust.lasts_s - trust.age_s
     if trust.is_refused:
         why = (
             "the root CA was probably rotated while this node was down, and the old one is no longer trusted; or the "
-            "clock of this host or of a peer is off by days, so compare 'date' first"
+            "clock of a peer with Gary 0.16 or older is off by days, so compare 'date' first"
         )
         yield Finding("certificate", Severity.PROBLEM, "peers reject this node's certificate", why, _REINVITE)
-    elif left_s < CERTIFICATE_LOW_S:
-        verdict = Severity.PROBLEM if left_s < CERTIFICATE_MIN_S else Severity.WARNING
-        what = f"the certificate expires in {format_duration(left_s)}" if left_s > 0 else "the certificate has expired"
-        why = "peers reject expired certificates"
-        rotate = "while all nodes are alive, run 'gary rotate' on a node with the CA key to renew all certificates"
-        yield Finding("certificate", verdict, what, why, rotate if left_s > 0 else f"check 'date'; then {_REINVITE}")
     elif not trust.is_present:
         why = "peers will reject the certificate once the old root CA is no longer trusted"
         remedy = (
@@ -41,11 +32,7 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
         )
         yield Finding("certificate", Severity.WARNING, "the certificate was issued by an old root CA", why, remedy)
     else:
-        yield Finding(
-            "certificate",
-            Severity.OK,
-            f"the certificate is from the current root CA and is valid for {format_duration(left_s)}",
-        )
+        yield Finding("certificate", Severity.OK, "the certificate is from the current root CA")
 
 
 def hold(facts: HostFacts) -> Iterable[Finding]:

@@ -42,7 +42,6 @@ from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.data import backup_history
 from gary.core.deployments.health.problems import of_backups, of_fault, of_group
 from gary.core.host.host_policy import ALL
-from gary.core.io.certificate_requests import YEARS
 from gary.core.io.data_requests import Feature, TryFeatures
 from gary.core.io.io_requests import (
     DiskFacts,
@@ -245,7 +244,6 @@ class _Examination:
             health=HealthFacts(here.swim.local_health, here.swim.counters().get("stalls", 0)),
             peers=tuple(self._peers()),
             clocks=tuple(sorted(self._clocks, key=lambda result: result.peer)) if self._others else None,
-            clock_behind_s=here.trust.clock_behind_s,
             names=tuple(self._names()),
             address=here.swim.address,
             dials=tuple(sorted(self._dials, key=lambda result: result.peer)),
@@ -301,8 +299,6 @@ class _Examination:
             for other in ledger.opponents(node)
         }
         return TrustFacts(
-            age_s=wall_s - here.standing.tls.made_s,
-            lasts_s=YEARS * 365.25 * 86_400.0,
             is_present=here.standing.is_certified,
             vouches=here.standing.vouches,
             lacks_secret=here.standing.lacks_secret and here.settings.vouches,

@@ -117,7 +117,6 @@ class DialFacts:
 class TrustFacts:
     """The state of this node's TLS certificate, of the cluster's root CA, and of expelled nodes.
 
-    - ``age_s``, ``lasts_s``: the age and the total lifetime of the certificate.
     - ``is_present``: the current root CA issued the certificate.
     - ``vouches``: this node holds the CA key.
     - ``others_until_s``: how much longer each old root CA is trusted.
@@ -126,8 +125,6 @@ class TrustFacts:
     - ``lacks_secret``: this node is configured to hold the CA key, but the key is missing from its disk.
     """
 
-    age_s: float
-    lasts_s: float
     is_present: bool
     vouches: bool
     others_until_s: tuple[float, ...] = ()
@@ -250,7 +247,6 @@ class HostFacts:
     peers: tuple[PeerFacts, ...] | None = None
     clocks: tuple[ClockFacts, ...] | None = None
     """None if there is no live peer to compare clocks with."""
-    clock_behind_s: float = 0.0
     """How far the clock is behind the issue time of the node's certificate, if that isolates the node."""
     names: tuple[NameFacts, ...] = ()
     health: HealthFacts | None = None

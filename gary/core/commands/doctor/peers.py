@@ -20,13 +20,7 @@ _REJOIN = (
 
 
 def clock(facts: HostFacts) -> Iterable[Finding]:
-    """Check the clock against the node's certificate, and for skew from the peers' clocks."""
-    if facts.clock_behind_s:
-        behind = format_duration(facts.clock_behind_s)
-        what = f"the clock is at least {behind} behind: it shows a time before this node's certificate was issued"
-        why = "by this clock the cluster's certificates are not valid yet, so this node cannot connect to any peer"
-        remedy = "set the clock, and the node will rejoin automatically: timedatectl set-ntp true"
-        yield Finding("clock", Severity.PROBLEM, what, why, remedy)
+    """Check for skew from the peers' clocks."""
     if facts.clocks is None:
         return
     if not facts.clocks:
@@ -38,7 +32,7 @@ def clock(facts: HostFacts) -> Iterable[Finding]:
     if verdict is not Severity.OK:
         direction = "behind" if skew_s > 0 else "ahead of"
         what = f"the clock is {abs(skew_s):.1f} s {direction} the clocks of {_listed_peers(facts.clocks)}"
-        why = "timestamps decide which of two concurrent deploys wins, and when certificates and invitations expire"
+        why = "timestamps decide which of two concurrent deploys wins, and when grants and invitations expire"
         yield Finding("clock", verdict, what, why, "synchronize the clock with NTP: timedatectl set-ntp true")
         return
     outliers = [sample for sample in facts.clocks if abs(sample.ahead_s) - sample.error_s > CLOCK_WARNING_S]
@@ -158,7 +152,6 @@ def _cause_of_isolation(facts: HostFacts) -> str:
     """Return the name of the check whose finding explains why the node cannot reach any peer, or an empty string."""
     causes = {
         "disk": facts.write_failure,
-        "clock": facts.clock_behind_s,
         "expulsions": facts.trust is not None and facts.trust.is_expelled,
         "certificate": facts.trust is not None and facts.trust.is_refused,
     }
