@@ -8,6 +8,8 @@ from gary.core.io.effects import Alarm, SetAlarm
 
 DEADLINE = "deadline"
 """The ``Alarm.kind`` of the timers set by ``Clock.after``."""
+SKEW_S = 2.0
+"""How far apart two correct wall clocks may be."""
 
 
 class Clock:
@@ -23,6 +25,10 @@ class Clock:
     def wall_s(self) -> float:
         """Return this host's Unix time in seconds, for timestamps and generations."""
         return self.now + self.wall_offset_s
+
+    def is_future(self, at_s: float) -> bool:
+        """Whether the Unix time of a past event shows that this clock, or the one that dated it, is wrong."""
+        return at_s > self.wall_s() + SKEW_S
 
     def after(self, delay_s: float, due: Callable[[float], None]) -> int:
         """Call ``due(now)`` after ``delay_s``. Return a timer id that ``forget`` can cancel."""

@@ -223,11 +223,14 @@ def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) ->
 
 
 @pytest.mark.long
-def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
+@pytest.mark.parametrize("jump_s", [0.0, -3e6], ids=["right clock", "wrong clock"])
+def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console, jump_s: float) -> None:
     _, lost = it.begin(Partition.FAILOVER)
     assert [(copy["is_late"], copy["age_s"] <= 11) for copy in it.group()["copies"]] == [(False, True)] * 2
     assert "late" not in it.run("ps") + it.run("status shop")
     it.cluster.kill(lost)
+    for host in it.cluster.hosts:
+        host.wall_skew_s += jump_s
     it.cluster.run(40.0)
     assert [copy["node_name"] for copy in it.group()["copies"] if copy["is_late"]] == [lost.name]
     assert f"the copy of shop/web/1 on {lost.name} is late" in it.run("ps")

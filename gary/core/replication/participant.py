@@ -224,8 +224,12 @@ class Participant:
         contents, position = self.store.contents, Position(self.record.term)
         if not self.voter.is_home or not self.record.ancestors or contents is None or self.store.is_damaged(position):
             return None
-        first = self.store.find(position)
-        return position if first is not None and contents.integrity.verified_at < int(first.taken_s) else None
+        if (first := self.store.find(position)) is None:
+            return None
+        # A time in the future is from before the clock was set back, so it precedes the others.
+        times = contents.integrity.verified_at, int(first.taken_s)
+        verified, taken = ((at_s > 0, not self.here.clock.is_future(at_s), at_s) for at_s in times)
+        return position if verified < taken else None
 
     def name(self, node: NodeId) -> str:
         return self.here.cluster.display_name(node)
@@ -395,7 +399,8 @@ class Participant:
 
     def note_report(self, sender: NodeId, report: Report) -> None:
         self.reports[sender] = report, self.now
-        self.store.note_current(report.newest, report.current_s)
+        if sender == self.record.home or not self.here.clock.is_future(report.current_s):
+            self.store.note_current(report.newest, report.current_s)
         if report.is_going_down:
             self.note_going_down(sender)
 

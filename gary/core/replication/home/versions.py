@@ -19,7 +19,7 @@ from gary.core.failover.records import Stage
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.operations import AddHold, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.store.history import is_in_lineage
+from gary.core.replication.store.history import ages_s, is_in_lineage
 from gary.identity import Slot, service_of
 from gary.runtime.base import ContainerState
 
@@ -46,10 +46,9 @@ def needed_for_rollbacks(group: Participant) -> set[Position]:
     needed, counts = set(), Counter[Slot]()
     for position, ended in before_updates(group).items():
         counts.update(ended.keys())
-        snapshot = group.store.find(position)
-        assert snapshot is not None
         healthy = dict(group.saved.versions if group.voter.is_home else group.store.snapshots[-1].versions or ())
-        is_recent = group.here.clock.wall_s() < snapshot.taken_s + KEPT_S
+        age_s = ages_s([each for each in group.store.snapshots if each.position >= position])[0]
+        is_recent = age_s < KEPT_S
         if any(counts[slot] <= (UPDATES_MAX if is_recent else int(slot not in healthy)) for slot in ended):
             needed.add(position)
     return needed

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Sequence
-from itertools import pairwise
+from itertools import accumulate, pairwise
 
 from gary.core.failover.protocol import Position, Record, descends
 from gary.core.failover.records import Snapshot
@@ -91,11 +91,26 @@ def _occupied_bytes(snapshots: Sequence[Snapshot]) -> int:
     return sum(min(a.size_bytes, max(0, b.written_bytes - a.written_bytes)) for a, b in pairwise(snapshots))
 
 
+def ages_s(snapshots: Sequence[Snapshot]) -> list[float]:
+    """Return how long before the last snapshot each one was taken, even if the wall clock was set in between."""
+    times_s = list(accumulate((_interval_s(*pair) for pair in pairwise(snapshots)), initial=0.0))
+    return [times_s[-1] - each for each in times_s]
+
+
+def _interval_s(earlier: Snapshot, later: Snapshot) -> float:
+    """Prefer the home's monotonic clock. Across a boot it may give too little, which only makes snapshots younger."""
+    begin_s, end_s = earlier.monotonic_s, later.monotonic_s
+    is_same_home = earlier.position.term.candidate == later.position.term.candidate
+    if is_same_home and begin_s is not None and end_s is not None and begin_s <= end_s:
+        return end_s - begin_s
+    return max(0.0, later.taken_s - earlier.taken_s)
+
+
 def _most_redundant(snapshots: Sequence[Snapshot]) -> int:
     """Return the index of the inner snapshot whose removal leaves the smallest gap for its age."""
+    ages = ages_s(snapshots)
 
     def gap(index: int) -> float:
-        age_s = snapshots[-1].taken_s - snapshots[index].taken_s
-        return (snapshots[index + 1].taken_s - snapshots[index - 1].taken_s) / age_s if age_s > 0 else -math.inf
+        return (ages[index - 1] - ages[index + 1]) / ages[index] if ages[index] > 0 else -math.inf
 
     return min(range(1, len(snapshots) - 1), key=gap)

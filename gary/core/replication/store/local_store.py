@@ -115,18 +115,24 @@ class LocalStore:
         if (snapshot := self.find(position)) is None:
             return 0.0
         clock, watch = self._node.clock, self.watched
-        known_s = max(snapshot.taken_s, self._current_s.get(snapshot.position, 0.0))
+        known_s = self._known_s(snapshot)
         if watch is None or watch.position != position or clock.now < watch.began_at + NOTICE_S:
             return known_s
         return max(known_s, min(clock.now, watch.ends_at) - NOTICE_S + clock.wall_offset_s)
+
+    def _known_s(self, snapshot: Snapshot) -> float:
+        """A time in the future would keep a copy young, so its age then counts from now."""
+        if self._node.clock.is_future(self._current_s.get(snapshot.position, snapshot.taken_s)):
+            self._current_s[snapshot.position] = self._node.clock.wall_s()
+        return self._current_s.get(snapshot.position, snapshot.taken_s)
 
     def age_s(self, position: Position | None) -> float:
         """Return for how long a snapshot may have been missing writes."""
         return max(0.0, self._node.clock.wall_s() - self.current_s(position))
 
     def note_current(self, position: Position | None, at_s: float) -> None:
-        if position is not None and at_s > self._current_s.get(position, 0.0) and self.find(position):
-            self._current_s[position] = at_s
+        if position is not None and (snapshot := self.find(position)) and at_s > self._known_s(snapshot):
+            self._current_s[position] = self._node.clock.wall_s() if self._node.clock.is_future(at_s) else at_s
 
     def begin_watch(self, position: Position, ends_at: float) -> None:
         self.watched = Watch(position, self._node.clock.now, ends_at)

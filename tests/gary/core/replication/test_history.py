@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -57,3 +58,17 @@ def test_writes_are_blamed_on_a_failover_only_if_another_node_has_continued_with
     for node, ancestors, is_failover in (("B", base, True), ("A", base, False), ("B", (), False)):
         record = Record(Term(number=2, candidate=node), ancestors=ancestors)
         assert ("failover" in why_kept(kept, record)) == is_failover
+
+
+@pytest.mark.parametrize("jump_s", [-3e6, 3e6])
+def test_a_wrong_clock_does_not_change_which_snapshots_stay(jump_s: float) -> None:
+    def history(error_s: float) -> list[Position]:
+        kept: list[Snapshot] = []
+        for number in range(120):
+            taken_s = 1e9 + 60 * number + error_s * (60 < number < 100)
+            kept.append(Snapshot(Position(Term(), number), (), taken_s, monotonic_s=60.0 * number))
+            for doomed in surplus(kept, "A", (), 10**6):
+                kept.remove(doomed)
+        return [each.position for each in kept]
+
+    assert history(jump_s) == history(0.0)
