@@ -213,6 +213,7 @@ class LinuxNetwork:
         One application's invalid network or taken port is no such error. An empty one means that the setup works again.
         """
         self._report, self._is_kept_repaired = report, True
+        silent = self._paths.silent
         while True:
             has_changed = await self._damage.wait()
             self._dns.kill_if_hung()
@@ -222,6 +223,11 @@ class LinuxNetwork:
                 async with self._lock:
                     if self._is_set_up and await self._needs_repair():
                         self._done.clear()
+                        await self._set_up()
+            before, silent = silent, self._paths.silent
+            if silent - before:
+                async with self._lock:
+                    if self._is_set_up:
                         await self._set_up()
 
     async def _needs_repair(self) -> bool:
@@ -284,9 +290,9 @@ class LinuxNetwork:
         async def connect() -> None:
             mtus = [peer.mtus for peer in valid.peers if peer.mtus]
             await run("devices", self._set_devices, (layout, valid.probe_address, mtus))
-            await run(
-                "tunnel", partial(self._tunnel.set_peers, valid.peers, valid.probe_address), (layout, valid.peers)
-            )
+            silent = self._paths.silent
+            set_peers = partial(self._tunnel.set_peers, valid.peers, valid.probe_address, silent)
+            await run("tunnel", set_peers, (layout, valid.peers, silent))
             await run("probes", partial(self._paths.probe, valid), valid.peers)
             await run("bridges", self._plug_in_all, layout)
 

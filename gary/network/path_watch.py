@@ -50,6 +50,11 @@ class PathWatch:
     def reaches(self, peer: Peer) -> bool:
         return bool(self._sizes.get(peer.probe_address))
 
+    @property
+    def silent(self) -> frozenset[str]:
+        """The probed addresses that have failed to answer."""
+        return frozenset(address for address, size in self._sizes.items() if not size)
+
     async def changed(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
         while self._sizes == known:
             self._has_changed.clear()

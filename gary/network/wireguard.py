@@ -75,10 +75,13 @@ class Tunnel:
                 await self._start_wireguard_go(failure)
         await run("ip", "link", "set", "dev", self.name, "netns", self._namespace.name)
 
-    async def set_peers(self, peers: Sequence[Peer], probe_address: str = "") -> None:
-        """Replace the WireGuard peer list with ``peers``, keeping open sessions. Raises ``NetworkFailed``."""
+    async def set_peers(self, peers: Sequence[Peer], probe_address: str = "", silent: Collection[str] = ()) -> None:
+        """Replace the WireGuard peer list with ``peers``, keeping open sessions. Raises ``NetworkFailed``.
+
+        ``silent``: the probe addresses that do not answer.
+        """
         rows = await self._dump()
-        if await self._restart_handshakes(peers, probe_address, rows[1:]):
+        if await self._restart_handshakes(peers, probe_address, silent, rows[1:]):
             rows = await self._dump()
         moved = {key_text(peer.key) for peer in peers if self._endpoints.get(peer.key, peer.endpoint) != peer.endpoint}
         text = configuration(self._settings, peers, connected(rows[1:], time.time()) - moved)
@@ -94,17 +97,22 @@ class Tunnel:
         self._applied = text, _settings_in(await self._dump())
 
     async def _restart_handshakes(
-        self, peers: Sequence[Peer], probe_address: str, rows: Sequence[Sequence[str]]
+        self, peers: Sequence[Peer], probe_address: str, silent: Collection[str], rows: Sequence[Sequence[str]]
     ) -> bool:
-        """Remove the peers that are back and have no session, and return whether there were any.
+        """Remove the peers that are back or silent and have no session, and return whether there were any.
 
         WireGuard repeats a handshake only after 5 s, but begins at once with a new peer. Only the end with the lower
         probe address does this, because two handshakes that cross both fail.
+
+        WireGuard also ignores a handshake that is dated before the peer's last one, as after a clock was set back. It
+        forgets that date only with the peer.
         """
         away, self._away = self._away, {peer.key for peer in peers if not peer.is_probed}
         expired = {key for key, *_ in rows} - connected(rows, time.time())
         back = (peer for peer in peers if peer.is_probed and peer.key in away and probe_address < peer.probe_address)
-        keys = [key for peer in back if (key := key_text(peer.key)) in expired]
+        dated = {key for key, _, _, _, at_s, *_ in rows if int(at_s)}
+        ignored = dated & {key_text(peer.key) for peer in peers if peer.probe_address in silent}
+        keys = sorted(expired & (ignored | {key_text(peer.key) for peer in back}))
         for key in keys:
             await self._namespace.run("wg", "set", self.name, "peer", key, "remove")
         return bool(keys)
@@ -173,7 +181,7 @@ def configuration(settings: NetworkSettings, peers: Sequence[Peer], connected_ke
 
 def connected(rows: Sequence[Sequence[str]], now_s: float) -> frozenset[str]:
     """Return the keys of the peers that have a valid WireGuard session, given their ``wg show dump`` rows."""
-    return frozenset(key for key, _, _, _, at_s, *_ in rows if now_s - int(at_s) < _SESSION_S)
+    return frozenset(key for key, _, _, _, at_s, *_ in rows if int(at_s) and 0 <= now_s - int(at_s) < _SESSION_S)
 
 
 def key_text(key: bytes) -> str:
