@@ -229,6 +229,8 @@ class Agent:
                 here.emit([SetAlarm(alarm, OBSERVE_S)])
                 here.losses.review()
                 here.trust.hold.review()
+                grants = (grant for each in here.deployments.values() for grant in each.state.operators.values())
+                here.trust.expiry_watch.review(grant.expires_s for grant in grants)
         return self._finish()
 
     def persisted(self, token: int, now: float) -> list[Effect]:

@@ -40,11 +40,15 @@ class KeyAccess:
         That is the one with the highest role, and then with the latest expiry. A grant for the cluster covers all
         deployments.
         """
-        wall_s = self._clock.wall_s()
-        valid = (grant for grant in self.all_grants(key, state) if not has_expired(grant.expires_s, wall_s))
+        wall_s, time_for = self._clock.wall_s(), self._standing.expiries.time_for
+        valid = (
+            grant
+            for grant in self.all_grants(key, state)
+            if not has_expired(grant.expires_s, time_for(grant.expires_s, wall_s))
+        )
         best = max(valid, key=lambda grant: (grant.role, grant.expires_s or math.inf), default=None)
         if best is not None and best.expires_s:
-            self._watch(min(best.expires_s - wall_s, RECHECK_S_MAX))
+            self._watch(min(best.expires_s - time_for(best.expires_s, wall_s), RECHECK_S_MAX))
         return best
 
     def all_grants(self, key: bytes, state: State | None) -> Iterable[Grant | ClusterGrant]:

@@ -26,6 +26,7 @@ from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.mariadb import mariadb_layer
 from tests.engines.namespaces import address, enter_network
 from tests.engines.outside import in_namespace
+from tests.engines.releases import PRESENT, Release
 from tests.engines.requirement import postgresql, require_btrfs, require_programs
 
 IMAGE = "bank:1"
@@ -313,7 +314,7 @@ class Bank:
 
 
 @contextlib.contextmanager
-def bank(hosts: Cluster, *databases: Database, servers: int = 3) -> Iterator[Bank]:
+def bank(hosts: Cluster, *databases: Database, servers: int = 3, release: Release = PRESENT) -> Iterator[Bank]:
     """Start agents on the first hosts, and give them the image. Nothing is deployed yet."""
     require_btrfs()
     require_programs("sqlite3", "nft")
@@ -322,7 +323,7 @@ def bank(hosts: Cluster, *databases: Database, servers: int = 3) -> Iterator[Ban
     in_parallel(lambda host: host.engine.import_image(archive, IMAGE, above=above), hosts.hosts[:servers])
     with hosts.own_directories() as project:
         try:
-            yield Bank(hosts, hosts.start_agents(servers), databases, project)
+            yield Bank(hosts, hosts.start_agents(servers, release=release), databases, project)
         finally:
             for host in hosts.hosts[:servers]:  # The writers must end before their directories are removed.
                 host.agent.kill()

@@ -11,9 +11,10 @@ from gary.core.failover.protocol import LEASE_S
 from gary.core.replication.home.resignation import NOTICE_S
 from tests.engines.bank import FAILOVER, SQLITE, TIMEOUT_S, bank
 from tests.engines.dockers import DEFAULT
-from tests.engines.host_faults import gap
-from tests.engines.hosts import Cluster, cluster
-from tests.engines.requirement import require_engines
+from tests.engines.host_faults import gap, restart_agent
+from tests.engines.hosts import Cluster, cluster, in_parallel, power_off
+from tests.engines.releases import released
+from tests.engines.requirement import require_engines, require_other_clocks
 from tests.engines.test_failover import protected_home
 
 pytestmark = pytest.mark.engine
@@ -64,3 +65,26 @@ def test_a_slow_restart_of_the_engine_moves_no_database_and_loses_no_write(has_l
                 print(f"the first commit came {time.monotonic() - returned_at:.1f} s after the engine", flush=True)
                 app.check("restarted engine")
                 assert (app.home(), app.runs() == runs) == (home, has_live_restore)
+
+
+@pytest.mark.soak
+def test_a_database_serves_on_hosts_that_boot_before_the_dates_of_their_certificates(hosts: Cluster) -> None:
+    require_other_clocks()
+    with bank(hosts, SQLITE, release=released("0.16.0")) as app:
+        app.deploy({SQLITE: [f"data:{SQLITE.directory}"]}, FAILOVER)
+        with app.under_load():
+            protected_home(app)
+            app.wait_for_commits()
+            power_off(app.servers)
+            in_parallel(lambda host: host.power_on(), app.servers)
+            in_parallel(lambda host: host.agent.start(clock_ahead_s=-30 * 86_400), app.servers)
+            started_at = time.monotonic()
+            app.wait_for_commits()
+            print(f"the first commit came {time.monotonic() - started_at:.1f} s after the agents", flush=True)
+            protected_home(app)
+            app.check("wrong clocks")
+            for host in app.servers:
+                restart_agent(host)
+            protected_home(app)
+            app.wait_for_commits()
+            app.check("corrected clocks")

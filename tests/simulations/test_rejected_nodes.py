@@ -65,8 +65,11 @@ def test_a_rejected_node_only_notifies_until_it_is_accepted(with_host: bool) -> 
     assert "--work-alone" in error_in(cluster.command(host, "backup", {"app": "shop"}).error).hint
     assert "--work-alone" in str(cluster.answer(host, "doctor"))
     assert not with_host or "accept this node" in str(cluster.answer(host, "status", {"app": "shop"}))
+    host.wall_skew_s -= 3600.0
     cluster.restart(host)
     assert phone.during(40.0) == []
+    assert host.agent.here.is_on_hold, "a clock that goes back does not end the hold"
+    host.wall_skew_s += 3600.0
     assert cluster.join(host, first).error is None
     assert "Resolved" in phone.until(ALARM, 120.0)
     assert (site.starts, cluster.running(), host.agent.here.is_on_hold) == ([], {}, False)

@@ -102,7 +102,7 @@ def test_a_retired_key_cannot_be_exchanged_for_the_new_one():
     here.settings = replace(here.settings, vouches=True)
     here.standing.store_ca_key(stolen.key.public, stolen)
     ledger(accomplice).entitling_roots = lambda *node: (stolen.key.public,)
-    cluster.act(accomplice, lambda agent, now: here.trust.renewal.clock_was_set() or here.take_effects())
+    cluster.act(accomplice, lambda agent, now: here.trust.renewal.check_now() or here.take_effects())
     cluster.run(10.0)
     assert not holds_secret(accomplice, root)
 

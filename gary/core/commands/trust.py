@@ -13,13 +13,13 @@ from gary.core.commands.replication.node_removal import expulsion_warnings
 from gary.core.commands.replies.grant_json import grant_row
 from gary.core.tasks import wait_for
 from gary.core.trust import ca_rotation, tokens
+from gary.core.trust.ca_rotation import OVERLAP_S_MIN
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 
 EXPIRES_S_MAX = 365 * 24 * 3600
-OVERLAP_S_MIN = 60.0
 
 
 async def trust(here: CommandedNode, command: Command) -> Json:
@@ -31,8 +31,8 @@ async def trust(here: CommandedNode, command: Command) -> Json:
         "cluster": ledger.cluster.hex(),
         "vouches": standing.vouches,
         "certificate": {"root": "" if issuer is None else issuer.name, "present": standing.is_certified},
-        "roots": [root.name for root in ledger.trusted(wall_s)],
-        "trusted_until": [int(until_s) for until_s in ledger.until_s() if until_s > wall_s],
+        "roots": [root.name for root in ledger.trusted(wall_s, standing.expiries)],
+        "trusted_until": standing.overlaps_until_s(wall_s),
         "expelled": [_describe_expulsion(here, node) for node in ledger.expulsions],
         "operators": sorted(key.hex() for key in ledger.operators),
         "grants": [grant_row(here, key, each) for key in sorted(ledger.operators) for each in ledger.operators[key]],
@@ -81,7 +81,8 @@ async def invitations(here: CommandedNode, command: Command) -> Json:
 
 
 def _describe(here: CommandedNode, invitation: ClusterInvitation) -> Json:
-    state = "open" if invitation.is_open(here.clock.wall_s()) else "ended"
+    wall_s = here.standing.expiries.time_for(invitation.expires_s, here.clock.wall_s())
+    state = "open" if invitation.is_open(wall_s) else "ended"
     return {
         "id": invitation.id,
         "state": "revoked" if invitation.is_revoked else state,

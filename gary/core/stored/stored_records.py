@@ -20,6 +20,7 @@ The records, by table and name:
                  secret/<root>      the encoded private key of a root CA (``trust.state.RootSecret``)
                  statement/<id>     an encoded statement of the trust ledger (``trust.statements``)
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
+                 expired            [Unix time, ...]: the expiries that are final (``trust.expiries``)
     deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
                  homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname], ...]: leftover volumes of
                                     a deployment that this node no longer holds (``retained_data``)
@@ -56,6 +57,7 @@ _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "
 _PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
 _NOTICES, _DIRECTORIES = "notices", "directories/"
 KNOWN_HOSTS, PRESENT_AT = "known_hosts", "present_at"
+_EXPIRED = "expired"
 _TEXT_LENGTH_MAX = 300
 _HOMES, _FAILURE, _GROUP = "homes/", "failure/", "group/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
@@ -410,6 +412,15 @@ def put_statement(id: bytes, statement: bytes) -> Write:
 
 def drop_statement(id: bytes) -> Write:
     return DeleteRecord(Table.TRUST, _STATEMENT + id.hex())
+
+
+def read_final_expiries(records: Records) -> list[int]:
+    found = unpack_or_none(records.get(_EXPIRED, b""))
+    return [each for each in found if isinstance(each, int)] if isinstance(found, list) else []
+
+
+def put_final_expiries(expiries: Iterable[int]) -> Write:
+    return _put(Table.TRUST, _EXPIRED, sorted(expiries))
 
 
 InvitationFields = tuple[str, int, int, bool, tuple[NodeId, ...], bool]

@@ -26,6 +26,7 @@ from gary.core.trust.state import RootSecret
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
+OVERLAP_S_MIN = 60.0
 URGENT_OVERLAP_S = 30.0
 """How long the old CA stays trusted in an urgent rotation: enough for every live node to get a new certificate."""
 KEY_COPIES_REQUESTED = 3

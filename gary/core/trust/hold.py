@@ -1,8 +1,8 @@
 """Put this node on hold if its peers reject its certificate after a long absence.
 
 The cluster has then probably rotated its CA and gone on, so this node's documents and data are outdated. A node on hold
-takes over nothing, runs no schedule or backup, and starts no replica that was not running. A peer's wrong clock causes
-the same rejection, so the node stops nothing (rule 5).
+takes over nothing, runs no schedule or backup, and starts no replica that was not running. A peer with Gary 0.16 and a
+wrong clock rejects it too, so the node stops nothing (rule 5).
 
 Both ends of a connection see a rejection. The absence tells them apart: the agent was not running, or it was cut off
 from several peers. So the survivor of two hosts goes on when the other is reinstalled.
@@ -24,6 +24,8 @@ CATCH_UP_S = 10.0
 """How long an accepted node stays on hold, so that it first learns what has changed."""
 REJECTION_S = 120.0
 """How long a rejection counts once this node reaches a peer. A lasting one is repeated sooner."""
+_ON_HOLD = 1
+"""Stored instead of a time, so that neither a restart nor the clock changes the decision."""
 
 
 class Hold:
@@ -39,7 +41,7 @@ class Hold:
 
     @property
     def _was_down(self) -> bool:
-        return self._node.clock.wall_s() > self._present_at_s + ABSENCE_S
+        return self._present_at_s == _ON_HOLD or self._node.clock.wall_s() > self._present_at_s + ABSENCE_S
 
     def rejected_by(self, address: str) -> None:
         here = self._node
@@ -87,7 +89,7 @@ class Hold:
 
     def _set(self, message: str, *, is_on: bool) -> None:
         here, self.is_on = self._node, is_on
-        self._record(here.clock.wall_s() - is_on * ABSENCE_S)  # A restart must not change the decision.
+        self._record(_ON_HOLD if is_on else here.clock.wall_s())
         here.events.tell("trust", message)
         here.evaluate_all()
 

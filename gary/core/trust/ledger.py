@@ -23,6 +23,7 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from gary.core.trust.expiries import Expiries
 from gary.core.trust.ledger_entries import (
     BadStatement,
     ClusterGrant,
@@ -236,15 +237,26 @@ class Ledger:
         is_grant = isinstance(statement, Revocable)
         return len(self._by_id) + count <= (GRANTS_UNTIL if is_grant else limit)
 
-    def trusted(self, wall_s: float) -> tuple[Root, ...]:
+    def trusted(self, wall_s: float, expiries: Expiries | None = None) -> tuple[Root, ...]:
         """Return the root CAs that are trusted at the Unix time ``wall_s``, with the current one first."""
-        present = self.present
-        others = sorted(public for public in self._roots() if public != present.public)
-        return (present, *(self._roots()[public] for public in others if wall_s < self._until_s(public)))
+        return (self.present, *(self._roots()[public] for public in self.overlaps(wall_s, expiries or Expiries())))
+
+    def overlaps(self, wall_s: float, expiries: Expiries) -> dict[bytes, int]:
+        """Return the previous root CAs that are still trusted, each with the Unix time at which that ends."""
+        return {
+            public: min(limits_s)
+            for public in sorted(self._roots().keys() - {self.present.public})
+            for limits_s in [self._limits_s(public)]
+            if not any(expiries.has_passed(each, wall_s) for each in limits_s)
+        }
 
     def until_s(self) -> tuple[float, ...]:
         """Return the sorted Unix times at which the previous root CAs stop being trusted."""
-        return tuple(sorted(self._until_s(public) for public in self._roots() if public != self.present.public))
+        return tuple(sorted(min(self._limits_s(public)) for public in self._roots() if public != self.present.public))
+
+    @property
+    def rotations(self) -> list[Rotation]:
+        return [rotation for _, rotation in self._parents.values()]
 
     def rotation(self, public: bytes) -> Rotation | None:
         """Return the rotation that introduced the CA with this public key, or None for the first or an unknown CA."""
@@ -357,12 +369,12 @@ class Ledger:
             line.append(self._parents[line[-1]][0].signer)
         return line[::-1]
 
-    def _until_s(self, public: bytes) -> float:
-        """Return the Unix time until which the previous root CA ``public`` is trusted."""
+    def _limits_s(self, public: bytes) -> list[int]:
+        """Return the Unix times of which each ends the trust in the previous root CA ``public``."""
         line, other = self._lineage(self.present.public), self._lineage(public)
         shared = sum(mine == theirs for mine, theirs in zip(line, other, strict=False))
         first, *later = (self._parents[new][1] for new in line[shared:])
-        return min([first.until_s, *(rotation.until_s for rotation in later if rotation.is_urgent)])
+        return [first.until_s, *(rotation.until_s for rotation in later if rotation.is_urgent)]
 
 
 def _revoked(statements: Iterable[Signed]) -> set[bytes]:

@@ -34,14 +34,16 @@ class Registrar:
         self._logged_refusals = RateLimit(LOG_INTERVAL_S)
         self._request_limit = RateLimit(ASKED_AGAIN_S)
         self._members_before: Collection[NodeId] = ()
-        self._restricted_until_s = 0.0
+        self._restricted_until = float("-inf")
 
-    def restrict_to_members(self, members: Collection[NodeId], until_s: float) -> None:
+    def restrict_to_members(self, members: Collection[NodeId], until_s: int) -> None:
         """Renew only the certificates of ``members``, because a stolen CA is trusted until the Unix time ``until_s``.
 
         The restriction lasts a little longer, until the connections that rely on that CA are closed.
         """
-        self._members_before, self._restricted_until_s = frozenset(members), until_s + URGENT_OVERLAP_S
+        clock, self._members_before = self._node.clock, frozenset(members)
+        if not self._node.standing.expiries.has_passed(until_s, clock.wall_s() - URGENT_OVERLAP_S):
+            self._restricted_until = clock.now + 2 * URGENT_OVERLAP_S
 
     def handle_join_request(self, id: str, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """Handle a join request from a new node that holds the invitation ``id``."""
@@ -55,7 +57,8 @@ class Registrar:
                 )
             )
             return
-        reason = invitation.why_not(request.node, here.clock.wall_s()) or self._rejection_reason(request)
+        wall_s = here.standing.expiries.time_for(invitation.expires_s, here.clock.wall_s())
+        reason = invitation.why_not(request.node, wall_s) or self._rejection_reason(request)
         if reason:
             here.counters["guests_rejected"] += 1
             if self._logged_refusals.allows((id, request.node, reason), here.clock.now):
@@ -102,7 +105,7 @@ class Registrar:
 
     def _member_rejection_reason(self, member: NodeId, request: JoinRequest) -> str:
         """Return why the cluster node ``member`` cannot get a new certificate, or an empty string if it can."""
-        if self._node.clock.wall_s() < self._restricted_until_s and member not in self._members_before:
+        if self._node.clock.now < self._restricted_until and member not in self._members_before:
             return "the old CA key was reported stolen, and the requesting node was not in the cluster before then"
         return (
             "the certificate request names a different node than its sender"

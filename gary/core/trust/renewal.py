@@ -66,8 +66,8 @@ class Renewal:
         spread_s = min(SPREAD_URGENT_MAX_S if is_urgent else SPREAD_MAX_S, SPREAD_S * len(self._node.cluster.alive))
         self._schedule_check(self._node.rng.uniform(0.0, spread_s))
 
-    def clock_was_set(self) -> None:
-        """Check the TLS credentials again after a clock change, since trust in previous CAs depends on the date."""
+    def check_now(self) -> None:
+        """Check the TLS credentials again, because the trust in previous CAs may have changed."""
         self._schedule_check(0.0)
 
     def _schedule_check(self, delay_s: float) -> None:
@@ -84,7 +84,7 @@ class Renewal:
             here.questions.ask(
                 InstallCredentials(credentials), lambda done: None, lambda reason: here.events.tell("trust", reason)
             )
-        due = [until_s - wall_s for until_s in standing.ledger.until_s() if until_s > wall_s]
+        due = [until_s - wall_s for until_s in standing.overlaps_until_s(wall_s)]
         is_out_of_date = not standing.is_certified or self._lacks_secret
         self._schedule_check(RETRY_S if is_out_of_date else min([CHECK_S, *(delay_s + 0.1 for delay_s in due)]))
         if is_out_of_date:

@@ -20,12 +20,14 @@ from gary.core.stored.stored_records import (
     put_root_secret,
     put_statement,
     put_tls,
+    read_final_expiries,
     read_root,
     read_root_secrets,
     read_statements,
     read_tls,
     unpack,
 )
+from gary.core.trust.expiries import Expiries
 from gary.core.trust.join_request import Approval
 from gary.core.trust.keys import BadSeal, KeyPair, node_id_of
 from gary.core.trust.ledger import Ledger
@@ -111,6 +113,7 @@ class TrustState:
         except ValueError as error:
             raise InvalidTrustState(f"cannot read the node's certificates and keys from disk: {error!r}") from error
         self.ledger = Ledger(cluster, founding)
+        self.expiries = Expiries(read_final_expiries(records))
         self._unwritten: set[bytes] = set()
         self._unreadable: list[bytes] = []
         statements = []
@@ -154,8 +157,12 @@ class TrustState:
 
     def credentials(self, wall_s: float) -> Credentials:
         """Return this node's TLS certificate and key, with the CAs that are trusted at the Unix time ``wall_s``."""
-        roots = tuple(root.certificate for root in self.ledger.trusted(wall_s))
+        roots = tuple(root.certificate for root in self.ledger.trusted(wall_s, self.expiries))
         return Credentials(self.tls.certificate, self.tls.key, roots, ignores_dates=True)
+
+    def overlaps_until_s(self, wall_s: float) -> list[int]:
+        """Return the sorted Unix times after ``wall_s`` at which a previous CA that is still trusted ends."""
+        return sorted(until_s for until_s in self.ledger.overlaps(wall_s, self.expiries).values() if until_s > wall_s)
 
     def chain(self, root: bytes, certificate: str) -> str:
         """Append cross-signed CA certificates to ``certificate``, for peers that know only CAs older than ``root``."""

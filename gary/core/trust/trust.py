@@ -14,6 +14,7 @@ from gary.core.stored.stored_records import put_peer
 from gary.core.tasks import wait_for
 from gary.core.trust.ca_rotation import CaRotation
 from gary.core.trust.callbacks import OnDone, OnFailure
+from gary.core.trust.expiry_watch import ExpiryWatch
 from gary.core.trust.hold import Hold
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import (
@@ -63,6 +64,7 @@ class Trust:
         self.registrar = Registrar(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
         self.renewal = Renewal(here, self.ledger_sync.repeat_revocations)
+        self.expiry_watch = ExpiryWatch(here, self.renewal.check_now)
         self.ca_rotation = CaRotation(here, self.ledger_sync.publish)
         self._warnings = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
@@ -83,6 +85,7 @@ class Trust:
         self.ledger_sync.erase()
         self._follow_pin()
         self.renewal.start()
+        self.expiry_watch.start()
 
     # Messages
 
@@ -209,6 +212,7 @@ class Trust:
 
         def durable(at: float) -> None:
             here.standing.joined()
+            self.expiry_watch.start()
             self._follow_pin()
             here.announce_trust_state()
             for node in here.standing.ledger.expulsions:
@@ -263,6 +267,7 @@ class Trust:
             here.events.tell("trust", message)
 
     def _rotation(self, rotation: Rotation) -> None:
+        self.expiry_watch.rotated(rotation)
         if rotation.is_urgent:
             self.registrar.restrict_to_members(self._node.known_members(), rotation.until_s)
         self._node.events.tell("trust", "the cluster's root CA was rotated")

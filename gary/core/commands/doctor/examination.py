@@ -302,7 +302,7 @@ class _Examination:
             is_present=here.standing.is_certified,
             vouches=here.standing.vouches,
             lacks_secret=here.standing.lacks_secret and here.settings.vouches,
-            others_until_s=tuple(until_s - wall_s for until_s in ledger.until_s() if until_s > wall_s),
+            others_until_s=tuple(until_s - wall_s for until_s in here.standing.overlaps_until_s(wall_s)),
             is_refused=here.trust.is_left_behind or here.is_on_hold,
             is_expelled=here.node in expulsions,
             expelled=tuple(sorted(statements[0].name for statements in expulsions.values())),

@@ -16,6 +16,6 @@ def grant_row(here: CommandedNode, key: bytes, grant: Grant | ClusterGrant | Ope
         "key": key.hex(),
         "role": role,
         "expires_at": expires_s or None,
-        "expired": has_expired(expires_s, here.clock.wall_s()),
+        "expired": has_expired(expires_s, here.standing.expiries.time_for(expires_s, here.clock.wall_s())),
         "granted_on": here.cluster.display_name(grant.by),
     }

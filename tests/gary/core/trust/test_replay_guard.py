@@ -61,3 +61,16 @@ def test_the_guard_is_bounded_and_evicted_commands_cannot_be_replayed(over: int)
     with pytest.raises(CommandError, match="too old"):
         guard.check(command(10**9, at_s=NOW), 2, NOW)
     guard.check(command(10**9, at_s=NOW + (REMEMBERED_MAX + over) / 100), 2, NOW)
+
+
+@pytest.mark.parametrize("wrong_s", [NOW + 86_400, NOW - 86_400])
+def test_many_commands_under_a_wrong_clock_block_no_later_ones_and_stay_refused(wrong_s: float) -> None:
+    guard, count = ReplayGuard(NODE), REMEMBERED_MAX + 10
+    times = [begin_s + number / 100 for begin_s in (NOW, wrong_s, NOW + 3600) for number in range(count)]
+    commands = [command(number, at_s=at_s) for number, at_s in enumerate(times)]
+    for each in commands:
+        guard.check(each, 2, each.at_s)
+        guard.take(each)
+    for each in commands[::97]:
+        with pytest.raises(CommandError):
+            guard.check(each, 2, each.at_s)
