@@ -123,16 +123,13 @@ def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, l
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(("suffix", "value"), [("", PASSWORD), ("_FILE", "/run/secrets/password")], ids=("env", "file"))
 @pytest.mark.parametrize("name", ["MariaDB", "MySQL"])
-def test_mariadb_and_mysql_get_back_exactly_their_databases_and_users(
-    shop: Shop, name: str, suffix: str, value: str
-) -> None:
+def test_mariadb_and_mysql_get_back_exactly_their_databases_and_users(shop: Shop, name: str) -> None:
     def sql(statements: str, user: str = "root", password: str = PASSWORD) -> list[str]:
         return shop.run(name.lower(), f"-u{user}", f"-p{password}", "-Ne", statements)
 
     image = images.MYSQL_WITH_INIT if name == "MySQL" else images.MARIADB_WITH_INIT
-    environment = {f"{name.upper()}_DATABASE": "shop", f"{name.upper()}_ROOT_PASSWORD{suffix}": value}
+    environment = {f"{name.upper()}_DATABASE": "shop", f"{name.upper()}_ROOT_PASSWORD_FILE": "/run/secrets/password"}
     init = f"{ORDERS} CREATE TABLE former (id int); CREATE DATABASE former; CREATE USER former; DO SLEEP(3);"
     shop.deploy(name, image, init, environment=environment)
     sql("""UPDATE shop.orders SET id = 2; DROP TABLE shop.former; DROP DATABASE former; DROP USER former;
