@@ -131,7 +131,7 @@ class Member:
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)
         self.secrets = SimpleNamespace(look_soon=lambda deployment: None)
-        self.key_access = SimpleNamespace(banned_in=lambda state: [])
+        self.key_access = SimpleNamespace(banned_in=lambda state: [], is_needed_by_drill=lambda state: False)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
 
