@@ -11,6 +11,7 @@ from gary import operations as ops
 from gary.errors import CommandError, ErrorCode
 from gary.spec import BackupMethod, Spec
 from simulations.host import Host
+from tests.gary.cli.test_dashboard_views import has_red
 from tests.simulations.support import app, first_of, soak
 from tests.simulations.test_backups import DB, DUMPING, WEB, shop
 from tests.simulations.test_replicated_backups import REPLICATED, ReplicatedSite
@@ -69,8 +70,9 @@ def test_an_empty_dump_fails_the_check_and_a_damaged_repository_fails_the_drill(
     assert [row["failure"] for row in it.status()["drills"]] == ["the check in db failed"]
 
     it.repository.error = "config or key is damaged"
-    assert not it.drill(backup="newest")["passed"]
-    assert "damaged" in it.status()["drills"][0]["failure"]
+    assert "damaged" in it.drill(backup="newest")["failures"][0]
+    assert it.status()["drills"][0]["failure"] == "the backup could not be read"
+    assert has_red(it.cluster, it.home) == [False, True]
     it.repository.error, it.repository.hangs = "", True
     assert it.drill(backup="newest", timeout_s=3)["failures"] == ["timed out after 3 s (reading the backup)"]
     assert it.is_as_before()
@@ -80,6 +82,7 @@ def test_a_failed_load_fails_the_drill_and_leaves_nothing_to_keep() -> None:
     it = DrillSite(shop(replace(DUMPING, backup=BackupMethod(dump=("dump",), load=("false",)))))
     report = it.drill(backup="newest", keep=True)
     assert "cannot load the dump of db/1" in report["failures"][0]
+    assert it.status()["drills"][0]["failure"] == "the data could not be restored"
     assert (report["is_kept"], it.is_as_before()) == (False, True)
 
 

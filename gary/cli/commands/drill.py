@@ -76,6 +76,8 @@ def drill(
         print_stderr("interrupted; the agent removes the drill's instance and its data")
         raise
     (print_json if as_json else print_report)(report)
+    if keep and not report.get("is_kept"):
+        print_stderr("the instance is not kept, because it did not get all its data")
     if not report["passed"]:
         raise typer.Exit(FAILED)
 

@@ -34,8 +34,13 @@ def print_report(report: Answer) -> None:
     _print_list("Left out:", left_out)
     _print_list("Not checked:", list(as_strings(report.get("not_checked"))))
     if report.get("is_kept"):
-        commands = ("gary exec {}/SERVICE -it -- sh", "gary port-forward {}/SERVICE PORT", "gary deploy --name {}")
-        _print_list(f"{instance} is kept:", [shell_command(each, instance) for each in (*commands, "gary remove {}")])
+        commands = [
+            shell_command("gary exec {}/SERVICE -it -- sh", instance),
+            shell_command("gary port-forward {}/SERVICE PORT", instance),
+            shell_command("gary deploy --name {}", instance),
+            shell_command("gary remove {}", instance),
+        ]
+        _print_list(f"{instance} is kept:", commands)
     _print_list(f"{name}: the drill FAILED", list(map(reason_cell, as_strings(report.get("failures")))))
     if report.get("passed"):
         print_stdout("", f"{name}: the drill passed")

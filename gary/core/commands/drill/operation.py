@@ -83,12 +83,13 @@ async def run(here: CommandedNode, command: Command, original: Deployment) -> Js
             if (instance := _instance(here, drill)) is not None:
                 report.logs = failure_logs(here, instance) if report.failures else []
                 report.is_kept = not (instance.state.is_removed or ends_with_command(instance.state))
+            failure = _public_failure(report, has_data=instance is not None and not source.failure)
         finally:
             reporter.cancel()
             if not report.is_kept and (instance := _instance(here, drill)) and not instance.state.is_removed:
                 remove_drill(instance, here.clock.now)
                 here.evaluate(instance.id)
-    _record(here, original, report)
+    _record(here, original, report, failure)
     if not report.is_kept and _instance(here, drill) is not None:
         command.responder.item({"progress": f"removing {drill.name}"})
         await _wait_for_removal(here, drill, report)
@@ -131,10 +132,17 @@ async def _wait_for_removal(here: CommandedNode, drill: Drill, report: Report) -
         await here.tasks.sleep(POLL_S)
 
 
-def _record(here: CommandedNode, original: Deployment, report: Report) -> None:
-    """Keys with the role ``view`` read the result, so it has nothing that a check has printed."""
-    failed = [f"the check in {row['service']} failed" for row in report.checks if row["failure"]]
-    failure = "; ".join(failed or report.failures)
+def _public_failure(report: Report, *, has_data: bool) -> str:
+    """Return why the drill failed, for keys with the role ``view``. What a check or a load prints may quote data."""
+    if report.data_age_s is None:
+        return f"the {report.source} could not be read"
+    if report.healthy_after_s is None:
+        return "it did not become healthy" if has_data else "the data could not be restored"
+    checks = [f"the check in {row['service']} failed" for row in report.checks if row["failure"]]
+    return "; ".join(checks or report.failures)
+
+
+def _record(here: CommandedNode, original: Deployment, report: Report, failure: str) -> None:
     outcome = f"failed: {failure}" if failure else "passed"
     here.events.tell("drill", f"a drill from a {report.source} {outcome}", deployment=report.name)
     if held(here, original.id) is original:
