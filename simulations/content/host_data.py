@@ -91,6 +91,8 @@ class HostData:
     runs: dict[str, Run] = field(default_factory=dict)
     replaced: Counter[str] = field(default_factory=Counter)
     disks: set[str] = field(default_factory=set)
+    is_short_of_space: bool = False
+    """The stores cannot grow, but are not full."""
 
     def live(self, store: Store) -> Tree | None:
         return self.stores[store].live if store in self.stores else None

@@ -142,7 +142,8 @@ class SnapshotStores:
         found, error = host.data.stores[store], NO_SPACE if _is_full(host) else ""
         snapshots, blocks = tuple(found.snapshots[name][0] for name in sorted(found.snapshots)), self.blocks[found]
         path, is_live = f"/stores/{store.group}", found.live is not None
-        listing = StoreContents(path, is_live, snapshots, error, bool(error), "", blocks.read_errors, blocks.integrity)
+        is_short = bool(error) or host.data.is_short_of_space
+        listing = StoreContents(path, is_live, snapshots, error, is_short, "", blocks.read_errors, blocks.integrity)
         aside = (each.group for each in self.damaged_images[host] if each.deployment == store.deployment)
         return replace(listing, damaged_images=tuple(aside))
 

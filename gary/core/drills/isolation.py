@@ -35,7 +35,7 @@ from gary.spec.templates import TEMPLATE
 KEPT: Final = (
     *("name", "image", "pin", "edition", "pull_policy", "platform", "command", "entrypoint", "environment", "user"),
     *("working_dir", "group_add", "init", "tty", "stdin_open", "read_only", "post_start", "pre_stop", "backup"),
-    *("cap_add", "cap_drop", "ulimits", "resources", "shm_size_bytes", "engine_runtime"),
+    *("cap_add", "cap_drop", "ulimits", "shm_size_bytes", "engine_runtime"),
     *("pid_mode", "ipc_mode", "uts_mode", "userns_mode", "cgroup_mode", "network_mode", "network_of"),
     *("healthcheck", "healthcheck_defaults", "restart", "stop_grace_period_s", "stop_signal", "replaced_with"),
     *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data"),
@@ -150,7 +150,9 @@ def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Colle
         security_opt=tuple(option for option in service.security_opt if option.startswith("no-new-privileges")),
         # The engine turns IPv6 off in private networks, and the rules that isolate them are for IPv4.
         sysctls=tuple(sysctl for sysctl in service.sysctls if "ipv6" not in sysctl[0]),
-        settings=tuple(setting for setting in service.settings if setting[0] in _KEPT_SETTINGS),
+        # A failover may need this host. So a drill has no reservations, and is killed first if memory runs out.
+        resources=replace(service.resources, reserve_cpus=0.0, reserve_memory_bytes=0),
+        settings=(*(each for each in service.settings if each[0] in _KEPT_SETTINGS), ("oom_score_adj", 1000)),
     )
 
 

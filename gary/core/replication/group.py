@@ -75,7 +75,6 @@ class Group:
         self.job_results = JobResults(self.local, self.home, self.candidacy.has_writes_of)
         self.late_copies = LateCopies(self.local)
         self.drilled: Position | None = None
-        """The snapshot that a drill is copying. It is kept unless the store is short of space."""
         self._holder = Holder(self.local, self.lease, self.transfers, self.candidacy)
         self._all_groups = all_groups
         self._last_writes = LastWrites(self.local)
@@ -252,6 +251,10 @@ class Group:
             current_s = local.store.current_s(local.store.newest)
             taken_s = current_s and math.nextafter(current_s, math.inf)
             local.take_snapshot(live, stepped_down, "the last writes before another node took over", taken_s=taken_s)
+
+    def keep_for_drill(self, position: Position | None) -> None:
+        """Keep the snapshot that a drill is copying, unless the store is short of space. None ends that."""
+        self.drilled = position
 
     def _thin(self) -> None:
         local, store = self.local, self.local.store

@@ -19,6 +19,7 @@ DRILL = Drill("shop", "ab" * 16, "0123abcd", "ff")
 REWRITTEN = {
     *("constraints", "replicas", "is_job", "partition", "mounts", "include_data", "files", "networks", "links"),
     *("depends_on", "labels", "service_labels", "log_driver", "log_options", "security_opt", "sysctls", "settings"),
+    "resources",
 }
 RESET = {
     *("ports", "expose", "ingress", "entries", "addresses", "dns", "routing_labels", "floating_addresses"),

@@ -75,8 +75,6 @@ async def check(here: CommandedNode, original: Deployment, spec: Spec, source: D
     unreserved_bytes = here.advertising.room().free_memory_bytes
     needed_bytes = memory.needed_bytes(each for each in source.spec.services if each.name in included)
     require("memory", needed_bytes, memory.available.get(here.node, unreserved_bytes))
-    reserved_bytes = sum(each.resources.reserve_memory_bytes * each.replicas for each in spec.services)
-    require("unreserved memory", reserved_bytes, unreserved_bytes)
 
 
 async def _restored_bytes(here: CommandedNode, original: Deployment, source: DrillSource) -> int:

@@ -37,7 +37,7 @@ async def candidates(here: CommandedNode, original: Deployment, *, from_backup: 
     if not ranks:
         reasons = "; ".join(f"{here.cluster.display_name(node)} {reason}" for node, reason in obstacles.items())
         message = f"no host that can read the data of {original.name} can run a drill: {reasons}"
-        raise CommandError(ErrorCode.REFUSED, message, "'gary nodes' shows their state")
+        raise CommandError(ErrorCode.REFUSED, message, "'gary nodes' and 'gary doctor' show more")
     return [node for node, rank in ranks.items() if rank == min(ranks.values())]
 
 
@@ -67,6 +67,8 @@ def _obstacle(here: CommandedNode, state: State, node: NodeId) -> str:
         return "has no container engine that responds"
     if room.only_votes or not room.accepting:
         return "accepts no new replicas"
+    if here.networks.lacking([node]):
+        return "has no private networks, which isolate a drill"
     if profile is not None and _release(profile.version) < _release(here.advertising.profile().version):
         return f"runs the older Gary {profile.version}"
     for service in state.services.values():

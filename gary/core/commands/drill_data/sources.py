@@ -132,7 +132,7 @@ class DrillSource:
         for group in here.replicator.groups(original.id).values():
             local = group.local
             if local.spec is not None and (newest := local.store.newest) and here.node in local.record.nodes:
-                group.drilled = newest
+                group.keep_for_drill(newest)
                 self._groups.append(group)
                 self._snapshots |= dict.fromkeys(local.data_slots, HeldSnapshot(local.saved.store, name_of(newest)))
                 self.age_s = max(self.age_s, round(local.store.age_s(newest), 1))
@@ -195,7 +195,7 @@ class DrillSource:
 
     def release_snapshots(self) -> None:
         for group in self._groups:
-            group.drilled = None
+            group.keep_for_drill(None)
         self._groups = []
         self._node.replicator.look_soon(self._original.id)
 
