@@ -46,7 +46,6 @@ def failed_drill(host: Host) -> Any:
     before, done = traces(host), host.agent.run("drill", "shop", "--backup", "--json", *COUNT, timeout_s=180.0)
     assert (done.exit_code, traces(host)) == (1, before), done.talk
     assert "from a backup: FAILED" in host.agent.run("status", "shop").output
-    print(done.output)
     return json.loads(done.output)
 
 
@@ -55,7 +54,6 @@ def test_a_drill_compares_a_backup_with_the_live_data_and_leaves_nothing(hosts: 
     before, done = traces(host), host.agent.run("drill", "shop", "--backup", *COUNT)
     assert (done.exit_code, traces(host)) == (0, before), done.talk + done.output
     assert ["1", "2"] in map(str.split, done.output.splitlines())
-    print(done.talk, done.output)
 
 
 @pytest.mark.soak
@@ -96,7 +94,7 @@ def test_a_kept_drill_rehearses_an_upgrade(hosts: Cluster, project: Path) -> Non
         with socket.create_connection(("127.0.0.1", int(port)), READY_WITHIN_S) as sock, sock.makefile("rb") as reply:
             sock.sendall(b"GET /n HTTP/1.0\r\n\r\n")
             assert reply.read().endswith(b"\r\n7\n")
-    print(host.agent.run("status", "shop-drill").output, host.agent.run("remove", "shop-drill"))
+    host.agent.gary("remove", "shop-drill")
     hosts.eventually(lambda: traces(host) == before, READY_WITHIN_S, "the drill is gone")
 
 

@@ -105,7 +105,7 @@ def test_a_kept_drill_survives_a_restart_takes_a_deploy_and_goes_with_its_data()
     it.until(lambda: it.starts)
     assert len(it.first_start()) == 2
     assert it.cluster.answer(it.home, "status", {"app": "shop-drill"})["drill_of"] == "shop"
-    it.cluster.answer(it.home, "remove", {"app": "shop-drill"})
+    assert it.cluster.answer(it.home, "remove", {"app": "shop-drill"})["kept_data"] == []
     it.until(it.is_as_before)
 
 

@@ -36,6 +36,8 @@ def remove(
 
     Named volumes, bind mounts and replicated data are kept, and a later deploy continues with them. Replicated data
     stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'.
+
+    An instance that 'gary drill --keep' has left is removed with its data.
     """
     agent = client(context)
     with progress_message(f"removing {app}"):

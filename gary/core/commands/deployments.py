@@ -396,6 +396,8 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     for instance in sorted(state.instances):
         draft.remove(instance)
     await save(here, command, deployment, draft)
+    if state.drill is not None:
+        return {"removed": name, "has_replicated_data": False, "data_hosts": [], "kept_data": []}
     homes = sorted({here.cluster.display_name(home.node) for home in stored_data(state).values()})
     kept = [{"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()]
     is_replicated = bool(replicated_slots(state))
