@@ -9,6 +9,7 @@ from gary.cli.setup.plan import survivors
 from gary.cli.setup.session import Session
 from gary.cli.terminal import ask_yes_or_no
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 
 def replaces_cluster(session: Session, hosts: Sequence[HostFacts], *, is_wanted: bool) -> bool:
@@ -36,5 +37,6 @@ def replacement_notes(session: Session) -> list[str]:
     replaced = (
         f"A new cluster replaces that of the context {session.context}, and has none of its applications or data."
     )
-    kept = f"The old hosts are not changed. If they return, use them with: gary --context {session.old_context} ps"
+    command = shell_command("gary --context {} ps", session.old_context)
+    kept = f"The old hosts are not changed. If they return, use them with: {command}"
     return [replaced, kept] if session.unchosen else [replaced]
