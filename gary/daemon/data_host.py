@@ -76,7 +76,7 @@ class DataHost:
     @_handler
     async def check(self, request: CheckDataHost) -> int:
         await check_copying("rsync")
-        return await self.staging.free_bytes()
+        return await self.staging.free_bytes((await self.locator()).volumes_dir)
 
     @_handler
     async def find(self, request: FindData) -> tuple[FoundData, ...]:

@@ -52,9 +52,9 @@ class Staging:
         self._locate = locate
         self._reserve_bytes = reserve_bytes
 
-    async def free_bytes(self) -> int:
-        """Return the free space for volumes, less the reserve."""
-        disk = await asyncio.to_thread(os.statvfs, (await self._locate()).volumes_dir)
+    async def free_bytes(self, directory: Path) -> int:
+        """Return the free space in ``directory``, less the reserve."""
+        disk = await asyncio.to_thread(os.statvfs, directory)
         return max(0, disk.f_bavail * disk.f_frsize - self._reserve_bytes)
 
     async def prepare(self, request: PrepareCopy) -> None:

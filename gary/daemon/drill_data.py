@@ -25,10 +25,15 @@ _handler = fails_with(DataError, RuntimeFailure, OSError, describe=paths.describ
 class DrillData:
     def __init__(self, data: HostData) -> None:
         self._data = data
+        self._volumes_dir: Path | None = None
 
     @_handler
     async def inspect(self, request: InspectDrillDisk) -> DrillDisk:
-        return DrillDisk(await self._data.copies.staging.free_bytes(), tuple(await self._volumes(request.deployment)))
+        volumes = await self._volumes(request.deployment) if request.deployment else {}
+        # The space is measured twice a second while a drill exists, which is too often to ask the engine.
+        if request.deployment or self._volumes_dir is None:
+            self._volumes_dir = (await self._data.copies.locator()).volumes_dir
+        return DrillDisk(await self._data.copies.staging.free_bytes(self._volumes_dir), tuple(volumes))
 
     @_handler
     async def copy(self, request: CopyFromSnapshots) -> IoFailure | None:

@@ -138,3 +138,19 @@ def test_a_crash_at_any_step_leaves_no_data(volumes: list[int], with_host: bool)
     it.until(lambda: len(host.agent.deployments) == 1)
     assert (host.data.contents, host.data.staged, host.data.set_aside) == ({}, {}, [])
     assert it.drill()["passed"]
+
+
+def test_a_drill_is_removed_before_the_disk_is_full() -> None:
+    it = DataSite(shop(REPLICATED))
+    _, replies = it.begin_copy(it.home)
+    it.disks.free_bytes = 0
+    assert it.report_in(replies)["failures"] == ["its instance was removed, because the disk is almost full"]
+
+    it.disks.free_bytes = 10**12
+    assert it.drill(keep=True)["is_kept"]
+    it.cluster.kill(it.home)
+    it.cluster.start(it.home)
+    it.cluster.run(10.0)
+    assert len(it.home.agent.deployments) == 2
+    it.disks.free_bytes = 0
+    it.until(lambda: [each.name for each in it.home.agent.deployments.values()] == ["shop"], 10.0)

@@ -15,7 +15,7 @@ from gary.core.tasks import Future
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
-    from gary.core.backups.part_sources import PartSource
+    from gary.core.backups.part_sources import DrillPartSource
     from gary.core.backups.work import BackupWork
 
 
@@ -28,7 +28,8 @@ class BackupManager:
         self._touched: dict[DeploymentId, None] = {}
         self._is_exiting = False
         self._deletions: dict[Deployment, Future[None]] = {}
-        self.drill_sources: dict[DeploymentId, PartSource] = {}
+        self._watched_drills: set[Deployment] = set()
+        self.drill_sources: dict[DeploymentId, DrillPartSource] = {}
         """The data of the running drills. Their instances have no backup settings, and so no repository's secret."""
 
     @property
@@ -107,7 +108,7 @@ class BackupManager:
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)
         is_known = deployment in self._work or deployment in self.drill_sources
-        if is_known or (held is not None and (backup_of(held.state) is not None or ends_with_command(held.state))):
+        if is_known or (held is not None and (backup_of(held.state) is not None or held.state.drill is not None)):
             self._touched[deployment] = None
 
     def consider(self) -> None:
@@ -127,6 +128,19 @@ class BackupManager:
             elif deployment is not None and ends_with_command(deployment.state):
                 remove_drill(deployment, self._node.clock.now)
                 self._node.evaluate(id)
+            if deployment is not None and deployment.state.drill is not None:
+                self._watch_disk(deployment)
+
+    def _watch_disk(self, instance: Deployment) -> None:
+        from gary.core.backups.drill_disk import watch_disk
+
+        async def watch() -> None:
+            await watch_disk(self._node, instance, self.drill_sources.get(instance.id))
+            self._watched_drills.remove(instance)
+
+        if instance not in self._watched_drills:
+            self._watched_drills.add(instance)
+            self._node.tasks.start(watch())
 
     def work_for(self, deployment: Deployment) -> BackupWork:
         if deployment.id not in self._work:

@@ -27,6 +27,11 @@ class PartSource(Protocol):
         """Write the files of ``parts`` to the job's staging area."""
 
 
+class DrillPartSource(PartSource, Protocol):
+    removal: str
+    """What the drill reports if its instance is removed."""
+
+
 @dataclass(frozen=True, slots=True)
 class OwnRepository:
     deployment: Deployment

@@ -22,9 +22,9 @@ class DrillDisk:
 
 @dataclass(frozen=True, slots=True)
 class InspectDrillDisk(IoRequest[DrillDisk]):
-    """Request to look at this host's volumes before a drill creates ``deployment``."""
+    """Request to measure the free space, and to list the volumes of ``deployment`` if that is given."""
 
-    deployment: DeploymentId
+    deployment: DeploymentId = ""
 
 
 @dataclass(frozen=True, slots=True)

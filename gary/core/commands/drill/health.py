@@ -32,6 +32,8 @@ async def wait_until_healthy(
     steady_at = progress_at = here.clock.now
     runs, troubled = None, set[Slot]()
     while True:
+        if instance.state.is_removed:
+            raise TaskFailed(source.removal)
         status, now = await _status(here, instance), here.clock.now
         if source.failure:
             raise TaskFailed(source.failure)
@@ -58,8 +60,6 @@ def _shown(step: str) -> str:
 
 
 async def _status(here: CommandedNode, instance: Deployment) -> Json:
-    if instance.state.is_removed:
-        raise TaskFailed("its instance was removed")
     report = await here.tasks.call(here.node, ops.REPORT, {"deployment": instance.id}, POLL_S)
     names = here.cluster.display_name
     return status_json.status(instance.state, instance.view(), instance.id, names, {here.node: report})

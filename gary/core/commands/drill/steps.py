@@ -70,6 +70,8 @@ class DrillSteps:
         self.report.healthy_after_s, runs = round(healthy_at - began_at, 1), health.current_runs(here, instance)
         source.release_snapshots()
         await self._check(checks, instance, isolated)
+        if instance.state.is_removed:
+            raise TaskFailed(source.removal)
         await self._measure(instance)
         state, later = instance.state, health.current_runs(here, instance)
         completed = {promise.slot for promise in state.promises if has_completed(state, promise)}

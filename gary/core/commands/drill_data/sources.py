@@ -89,6 +89,7 @@ class DrillSource:
         omitted = (each for each in omitted_mounts(state, slots_with_data(original)) if each.is_data)
         self.left_out = [f"{each.name} of {each.slot} is not copied, because {each.reason}" for each in omitted]
         self.notes: list[str] = []
+        self.removal = "its instance was removed"
         self._node = here
         self._original = original
         self._backup: Backup | None = None
