@@ -8,13 +8,14 @@ from tests.programs.clients import PROGRAMS, PostgreSQL, Program, Redis
 from tests.programs.journey import journey
 
 pytestmark = pytest.mark.engine
+WITH_DRILLS = [pytest.mark.soak, pytest.mark.timeout(1200)]
 
 
 @pytest.mark.parametrize(
     ("programs", "has_drills"),
     [
         pytest.param((PostgreSQL, Redis), False, id="postgresql-and-redis"),
-        *(pytest.param((program,), True, id=program.name, marks=pytest.mark.soak) for program in PROGRAMS),
+        *(pytest.param((program,), True, id=program.name, marks=WITH_DRILLS) for program in PROGRAMS),
     ],
 )
 def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(

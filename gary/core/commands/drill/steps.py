@@ -21,7 +21,7 @@ from gary.core.tasks import TaskFailed
 from gary.spec.drills import Drill
 
 CHECK_PAUSE_S = 2.0
-CHECK_RETRY_S = 60.0
+CHECK_RETRY_S = 180.0
 """How long checks are repeated if a service has no health check, and so may not be ready."""
 
 
