@@ -52,3 +52,28 @@ def test_a_drill_reaches_neither_the_original_nor_any_host(hosts: Cluster, proje
         assert answers(original) == ["original", "original", "host", "host", "host", address(other.number)]
         assert answers(drill) == [""] * 6
     assert "inet6" not in drill.run("ip", "address", "show", "eth0")
+
+
+@pytest.mark.soak
+def test_a_kept_drill_writes_only_to_its_copies_of_host_paths(hosts: Cluster, project: Path) -> None:
+    (host,) = hosts.start_agents(1)
+    host.engine.import_image(image_archive(), IMAGE)
+    for name in ("lib", "data/inner", "absolute"):
+        (project / name).mkdir(parents=True)
+    files = [project / name for name in ("data/inner/a", "absolute/b", "c")]
+    for file in files:
+        file.write_text("old\n")
+    mounts = ["./data:/data", "./data/inner:/inner", f"{project}/absolute:/absolute", "./c:/c"]
+    db = service("exec sleep 1000", volumes=mounts, stop_signal="SIGKILL") | {"x-gary": {"backup": {"live": True}}}
+    with host.having(project / "lib", Path("/var/lib")):
+        deploy(host, project, f"{project}/repository", {"db": db})
+        host.agent.gary("backup", "shop")
+        host.agent.gary("drill", "shop", "--backup", "--keep")
+        compose = project / "compose.yaml"
+        compose.write_text(compose.read_text().replace("exec", "echo new | tee -a /inner/a /absolute/b /c; exec"))
+        host.agent.gary("deploy", str(compose), "--name", "shop-drill")
+        done = host.agent.run("run", "shop-drill/db", "--", "sh", "-c", "cat /data/inner/a /absolute/b /c; ip route")
+        assert (done.output.split()[:6], "default" in done.output) == (["old", "new"] * 3, False), done.talk
+        host.agent.gary("remove", "shop-drill")
+        hosts.eventually(lambda: not [*project.glob("lib/gary-apps/*/*")], 60.0, "the drill's data is deleted")
+    assert [file.read_text() for file in files] == ["old\n"] * 3
