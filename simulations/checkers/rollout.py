@@ -133,6 +133,8 @@ class Rollout(Checker):
         # A host may skip a slot whose node it cannot see, and the sides of a partition cannot know each other's slots.
         known = [other for other, (stopper, _) in down.items() if other == slot or _knows(host, own, other, stopper)]
         known = [other for other in known if other == slot or other in self._seen_at_move[host.name, id, slot][1]]
+        if self._was_draining[host.name, id, slot]:  # It had its turn in an earlier update.
+            known = [slot]
         known += [
             other
             for other, (stopper, _) in down.items()

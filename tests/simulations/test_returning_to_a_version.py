@@ -11,6 +11,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Healthcheck, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host
+from tests.simulations.found_seeds import replay
 from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
 
 pytestmark = pytest.mark.long
@@ -100,6 +101,11 @@ def test_the_checker_lets_a_replica_that_is_being_replaced_take_the_next_version
 
     assert cluster.run_until(lambda: not before.keys() <= cluster.started().keys(), 20.0)
     assert safely.violations == []
+
+
+@pytest.mark.soak
+def test_the_checker_lets_a_replica_finish_the_replacement_that_it_began_in_a_partition() -> None:
+    assert replay("bad-day", 215953453, (), without=set()).findings == []
 
 
 def test_a_service_that_a_rollback_brings_back_waits_for_its_dependency() -> None:
