@@ -200,3 +200,16 @@ def settled(cluster: Cluster, spec: Spec, host: Host | None = None) -> Cluster:
     assert cluster.run_until(lambda: is_whole(cluster, host, spec.name), 30.0, 0.5)
     cluster.run(2.0)
     return cluster
+
+
+def claim_slot(cluster, host, slot):
+    """Make ``host`` promise a slot of its only deployment without being asked."""
+
+    def write(agent, now):
+        (deployment,) = agent.deployments.values()
+        draft = deployment.document.draft()
+        deployment.slot_supervisor.admission.claim(draft, deployment.state, deployment.view(), slot)
+        deployment.write(draft, now)
+        return agent.here.take_effects()
+
+    cluster.act(host, write)

@@ -6,10 +6,10 @@ import pytest
 
 from gary.runtime.base import Container
 from gary.runtime.memory import Behaviour
-from gary.spec import RestartCondition, RestartPolicy, Service, Spec, to_json
+from gary.spec import Condition, Dependency, Healthcheck, RestartCondition, RestartPolicy, Service, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import cluster_of, is_whole, settled
+from tests.simulations.support import claim_slot, cluster_of, is_whole, settled
 
 ONCE = RestartPolicy(RestartCondition.NONE)
 TWICE_MORE = RestartPolicy(RestartCondition.ON_FAILURE, attempts_max=2)
@@ -143,3 +143,21 @@ def test_a_finished_or_failed_job_does_not_run_again_when_the_agent_restarts(exi
     cluster.run(60.0)
     assert runs(cluster) == before
     assert job_host(cluster) is host
+
+
+def test_a_job_that_two_hosts_have_promised_runs_on_one() -> None:
+    """A slow host may accept an invitation after another one has taken the slot."""
+    cluster = cluster_of(2, 1)
+    for host in cluster.hosts:
+        host.engine.behave("db", Behaviour(healthy_after_s=6.0))
+        host.engine.behave("job", Behaviour(ends_after_s=2.0, exit_code=0))
+    job = Service("job", image="job", restart=ONCE, is_job=True, depends_on=(Dependency("db", Condition.HEALTHY),))
+    db = Service("db", image="db", healthcheck=Healthcheck(("CMD", "true")))
+    cluster.deploy(cluster.hosts[0], Spec("shop", (db, job)))
+    cluster.run(2.0)
+    claim_slot(cluster, next(host for host in cluster.hosts if host is not job_host(cluster)), "job/1")
+
+    assert cluster.run_until(lambda: bool(runs(cluster)), 20.0, 0.1)
+    cluster.run(1.0)
+    assert len(runs(cluster)) == 1
+    assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 20.0)

@@ -25,6 +25,7 @@ from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.operator_commands import CommandLog
 from tests.simulations.replicated import VOLUME, Replicated, database
+from tests.simulations.support import claim_slot
 
 pytestmark = pytest.mark.long
 
@@ -34,16 +35,8 @@ ONE_COPY = replace(OFTEN, copies=1)
 
 def claim(world: Replicated, host: Host) -> list[str]:
     """Make ``host`` promise the slot without a reason. Return the findings of the safety checkers."""
-
-    def write(agent: Agent, now: float) -> list[Effect]:
-        (deployment,) = agent.deployments.values()
-        draft = deployment.document.draft()
-        deployment.slot_supervisor.admission.claim(draft, deployment.state, deployment.view(), "web/1")
-        deployment.write(draft, now)
-        return agent.here.take_effects()
-
     assert world.safely.violations == []
-    world.cluster.act(host, write)
+    claim_slot(world.cluster, host, "web/1")
     return world.safely.violations
 
 

@@ -62,6 +62,7 @@ from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_st
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.duplicate_jobs import job_starts_elsewhere
 from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.jobs.one_offs import OneOffs
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled
@@ -395,7 +396,7 @@ class SlotSupervisor:
         if withdrawal is not None and down_since is None and self._finishes_run(state, promise, container, withdrawal):
             withdrawal = None
         if withdrawal is None and down_since is None and self._needs_start(state, promise, container):
-            withdrawal = reason_not_to_start(state, view, promise)
+            withdrawal = reason_not_to_start(state, view, promise) or job_starts_elsewhere(state, view, promise)
         if withdrawal is not None:
             return self._withdrawn(promise, withdrawal)
         reason, is_frozen = self.paused(state).get(promise.slot), self.freezer.is_frozen(container)

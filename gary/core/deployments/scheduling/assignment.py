@@ -41,6 +41,7 @@ from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_o
 from gary.reasons import ReasonCode
 from gary.spec import Mode, is_choosy
 
+RUNS_ELSEWHERE = "the replica runs on another node"
 FAILED_NODES_MAX = 2
 """A slot that has failed permanently on this many nodes is not moved again, so a bad image is not tried everywhere."""
 
@@ -189,10 +190,10 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         replaced = own.yielding and own.node in rival.instead_of and not rival.yielding
         if replaced and (own.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
             return Withdrawal("handed over to another node", rival.node)
-        is_first = _takes_precedence(state, rival, own) and not is_original(state, view, own, rival)
+        is_first = takes_precedence(state, rival, own) and not is_original(state, view, own, rival)
         has_run = is_believed_healthy(rival, view) or rival.reason_code is ReasonCode.NOT_COPIED
         if is_first and not rival.yielding and has_run:
-            return Withdrawal("the replica runs on another node", rival.node)
+            return Withdrawal(RUNS_ELSEWHERE, rival.node)
     if located := _writer_apart_from_volumes(state, view, own):
         return located
     if state.has_data(own.slot):
@@ -217,7 +218,7 @@ def is_original(state: State, view: ClusterView, own: Promise, rival: Promise) -
     return is_same and is_believed_healthy(own, view) and not own.yielding and own.node not in rival.instead_of
 
 
-def _takes_precedence(state: State, rival: Promise, own: Promise) -> bool:
+def takes_precedence(state: State, rival: Promise, own: Promise) -> bool:
     """Whether ``rival`` wins the slot. A replica that uses another one's network or data wins next to that one."""
     if follows_owner(state, own.slot):
         return False
