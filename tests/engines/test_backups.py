@@ -172,6 +172,11 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         power_off(old)
 
         new[0].agent.start()
+        file = json.loads((project / "compose.yaml").read_text())
+        file["services"] = {"idle": {"command": "sleep 1000", "x-gary": {"runtime": "process"}}}
+        (project / "compose.yaml").write_text(json.dumps(file))
+        planned = new[0].agent.gary("deploy", str(project / "compose.yaml"), "--dry-run")
+        assert f"gary restore shop --backup {made['id']}" in " ".join(planned["warnings"])
         found = ("--repository", repository, "--secret-file", str(project / "backup.env"))
         restored = new[0].agent.gary("restore", "shop", *found)
         missing = {step["kind"]: step["command"] for step in restored["missing"]}

@@ -187,3 +187,15 @@ def test_a_voter_joins_without_docker(scene):
     second.until("gary nodes | grep 'only votes'")
     first.run("! command -v dockerd")
     assert [row["steps"] for row in laptop.gary("setup --dry-run")["hosts"]] == [[], [], []]
+
+
+def test_a_new_cluster_replaces_one_that_does_not_answer_which_stays_usable(scene):
+    (first, *others), laptop, setup = scene
+    old = laptop.gary("version")["cluster"]
+    first.run("systemctl stop gary; rm -r /var/lib/gary/*; echo 'runtimes = [\"process\"]' > /etc/gary/gary.toml")
+    laptop.configure_ssh({"node-2": "fd00::2", "node-3": "fd00::3"})
+    in_parallel(lambda host: host.run("systemctl stop ssh"), others)
+    screen = laptop.answering(f"{setup} root@fd00::1", {"cluster?": "y", "Continue?": "y"})
+    assert ("gary --context default-old ps" in screen, "gary restore APP" in screen) == (True, True)
+    others[0].run("systemctl start ssh")
+    assert laptop.gary("--context default-old version")["cluster"] == old != laptop.gary("version")["cluster"]

@@ -21,6 +21,10 @@ def test_a_count_may_differ_but_not_be_lost(form: str, drill: int, live: int, pa
     ("drill", "live", "passes"),
     [
         (Outcome("\n"), Outcome("alice"), False),
+        (Outcome("# Keyspace"), Outcome("# Keyspace\ndb0:keys=2,expires=0"), False),
+        (Outcome("(nil)"), Outcome('"alice"'), False),
+        (Outcome("[]\n"), Outcome('["alice"]'), False),
+        (Outcome("(empty array)"), Outcome('1) "a"'), False),
         (Outcome("(0 rows)"), Outcome("7\n(1 row)"), False),
         (Outcome(error="no table"), Outcome(error="no table"), False),
         (Outcome("0"), Outcome(error="down"), False),

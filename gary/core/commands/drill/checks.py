@@ -19,6 +19,8 @@ from gary.identity import service_of
 from gary.spec import Spec
 
 CHECKS_MAX = 16
+_NOTHING = re.compile(r"|null|none|\[\]|\{\}|\(nil\)|\(empty [a-z ]+\)", re.IGNORECASE)
+"""What database clients print for no data."""
 _WORD = re.compile(r"""[^\s,;|="'()\[\]{}]+""")
 _COUNT = re.compile(r"(?:.*[^0-9]:)?(0|[1-9][0-9]*)|:(0|[1-9][0-9]*)")
 """A word that is a whole number, possibly after a label such as ``rows:``. A part of a time or a version is none."""
@@ -70,9 +72,11 @@ def failure_of(drill: Outcome, live: Outcome) -> str:
     """
     if drill.error:
         return drill.error
-    if live.output.strip() and not drill.output.strip():
+    if _NOTHING.fullmatch(drill.output.strip()) and not _NOTHING.fullmatch(live.output.strip()):
         return "it printed nothing, unlike in the original"
     own, others = _counts(drill.output), _counts(live.output)
+    if not own and set(others) - {"0"}:
+        return "it printed no number, unlike in the original"
     if len(own) != len(others):
         return "it printed 0, and the original did not" if own.count("0") > others.count("0") else ""
     lost = [other for count, other in zip(own, others, strict=True) if count == "0" != other]
