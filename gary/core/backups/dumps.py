@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from gary.core.backups.planning import PlannedPart, method_of
 from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
 from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.data.restores import is_named_in
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.io.backup_requests import Reading
 from gary.identity import Slot
 from gary.spec import BackupPart, MountType, PartKind, Service
@@ -67,14 +68,13 @@ def obstacle_to_repeat(state: State, slot: Slot, parts: Iterable[BackupPart]) ->
         return f"it shares its data with {min(others)}"
     if service.ports or service.network_mode == "host" or service.network_of:
         return "clients may have written to it through its ports"
-    clients = [other.name for other in state.services.values() if _may_write_to(other, service)]
+    clients = [other.name for other in state.services.values() if _may_write_to(state, other, service)]
     return f"{clients[0]} may have written to it" if clients else ""
 
 
-def _may_write_to(client: Service, server: Service) -> bool:
+def _may_write_to(state: State, client: Service, server: Service) -> bool:
     """Whether ``client`` is set up to connect to ``server``, and the restore does not keep it stopped."""
-    if client is server or any(dependency.service == server.name for dependency in client.depends_on):
+    if client is server or any(each.service == server.name for each in dependencies_through_jobs(state, client.name)):
         return False
     settings = (*(value for _, value in client.environment), *(client.command or ()), client.network_of)
-    names = {server.name, server.hostname, *(alias.name for alias in server.aliases)}
-    return not names.isdisjoint(re.findall(r"[\w-]+", " ".join(settings)))
+    return is_named_in(server, settings)

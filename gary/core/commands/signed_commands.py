@@ -100,7 +100,8 @@ class SignedCommands:
             message += ": its grant has expired"
         self._log_refusal(here, message, name)
         if state is not None and state.drill:
-            hint = f"it is a drill, which only the admins of {state.drill.original} can use"
+            hint = f"it is a drill, which only the admins of {state.drill.original} can use; "
+            hint += f"if that was removed, run the command on {here.settings.name}"
             raise CommandError(ErrorCode.REFUSED, message, hint, {"is_drill": True})
         if not name and operation and operation.handler_for(Caller.NODE_MANAGER):
             hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"

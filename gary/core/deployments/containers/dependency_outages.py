@@ -20,6 +20,7 @@ from gary.core.deployments.containers.restart_backoff import RestartState, reset
 from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -171,18 +172,8 @@ def _has_served(state: State, view: ClusterView, name: str) -> bool:
 
 @cached_per_view
 def _servers_needed(state: State, view: ClusterView, name: str) -> list[Dependency]:
-    """Return a service's required dependencies. A job stands for its own, as a migration does for its database."""
-    servers, names = [], [name]
-    for each in names:
-        for dependency in state.services[each].depends_on if each in state.services else ():
-            service = state.services.get(dependency.service)
-            if service is None or state.spec is None or not dependency.required:
-                continue
-            if not is_job(state.spec, service):
-                servers.append(dependency)
-            elif service.name not in names:
-                names.append(service.name)
-    return servers
+    found = dependencies_through_jobs(state, name, only_required=True)
+    return [each for each in found if state.spec and not is_job(state.spec, state.services[each.service])]
 
 
 @cached_per_view

@@ -8,13 +8,16 @@ too.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from dataclasses import replace
 
 from gary.core.deployments.data.backup_records import RestoreRecord
 from gary.core.deployments.data.replicated_groups import group_with, is_replicating
 from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.identity import NodeId, Slot, service_of, slot_order
-from gary.spec import BackupPart, PartKind, Restore
+from gary.spec import BackupPart, PartKind, Restore, Service
 
 RESTORING = "stopped until its data is restored from a backup"
 LOADING = "loading its dump from a backup"
@@ -109,8 +112,7 @@ def waiting_slots(state: State, node: NodeId) -> dict[Slot, str]:
     reasons = {
         promise.slot: f"stopped until the data of {awaited[dependency.service]} is restored"
         for promise in state.promises_of(node)
-        if (service := state.service(promise.slot)) is not None
-        for dependency in service.depends_on
+        for dependency in dependencies_through_jobs(state, service_of(promise.slot))
         if dependency.service in awaited
     }
     failure = record_of(state, node).failure
@@ -119,6 +121,21 @@ def waiting_slots(state: State, node: NodeId) -> dict[Slot, str]:
     )
     clash = "needs another host: a replica with other data in the backup uses the same volume or path here"
     return reasons | dict.fromkeys(clashing_slots(state, node), clash)
+
+
+def refuses_clients(state: State, slot: Slot) -> bool:
+    """Whether the slot's service name must not lead to it while it starts, because a load will replace its data.
+
+    Replicas may need that name to find each other, and a health check may connect to it.
+    """
+    if dump_in(unfinished(state).get(slot, {})) is None or (service := state.service(slot)) is None:
+        return False
+    return service.replicas == 1 and not is_named_in(service, service.healthcheck.test if service.healthcheck else ())
+
+
+def is_named_in(service: Service, settings: Iterable[str]) -> bool:
+    names = {service.name, service.hostname, *(alias.name for alias in service.aliases)}
+    return not names.isdisjoint(re.findall(r"[\w-]+", " ".join(settings)))
 
 
 def while_restoring(state: State, promise: Promise) -> Promise:

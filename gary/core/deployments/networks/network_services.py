@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from gary.core.deployments.containers.container_names import host_name, kept_hostname
+from gary.core.deployments.data.restores import refuses_clients
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.address_keys import address_key, address_keys, slot_at, version
 from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
@@ -136,7 +137,7 @@ def _replicas(state: State, view: ClusterView, network: str, addresses: Addresse
             replica = Replica(slot, "", is_healthy=False)
         else:
             address, is_healthy = addresses.get((promise.node, address_key(slot, service)), ""), serves(promise)
-            is_starting = not is_healthy and _is_starting(state, promise)
+            is_starting = not is_healthy and _is_starting(state, promise) and not refuses_clients(state, slot)
             replica = Replica(slot, address, is_healthy, is_starting, host_rank(view, promise.node))
         found.setdefault(service_of(slot), []).append(replica)
     return found
