@@ -79,6 +79,7 @@ OTHERS = {
     "ca import /absent/ca.key": 2,
     "backup shop": 5,
     "backups shop": 5,
+    "drill shop": 5,
     "restore shop --dry-run": 5,
 }
 SEQUENTIAL = (

@@ -327,6 +327,13 @@ def test_an_empty_database_gets_no_clients_even_through_a_finished_migration(hos
     it.until(it.is_restored)
 
 
+def test_the_advice_for_a_lost_host_names_the_restore() -> None:
+    it = Site(shop(DB))
+    it.cluster.kill(it.host("db/1"))
+    it.cluster.run(20.0)
+    assert "gary restore shop" in str(it.status())
+
+
 def test_a_failed_dump_is_loud_and_does_not_count() -> None:
     it = Site(shop(replace(DUMPING, backup=BackupMethod(dump=("false",), load=("load",)))))
     changes = []

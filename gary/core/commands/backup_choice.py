@@ -113,7 +113,7 @@ def choose_backup(
     found = [backup for backup in backups_of(name, snapshots) if id in ("", backup.name.id)]
     if not found:
         others = sorted({backup.name.application for backup in catalog.complete_backups(snapshots)})
-        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else "it has none of Gary's"
+        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else "check its address"
         message = f"the repository has no complete backup {id + ' ' if id else ''}of {name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, hint)
     if chosen := found[0] if id else default_backup(found, access.deployment, lineage):

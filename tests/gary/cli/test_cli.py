@@ -933,7 +933,7 @@ def test_the_help_imports_no_command() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 73
+    assert len(sections) == 74
     without_json = ("agent", "completion", "exec", "run", "cp", "port-forward")
     for section in sections:
         name = section.partition("`")[0]

@@ -8,7 +8,7 @@ from gary.core.backups.lineage import default_backup, lineage_after
 
 
 def backup(number, cluster):
-    return CompleteBackup(BackupName(f"{number:08x}", "shop", cluster, 0), "", 0)
+    return CompleteBackup(BackupName(f"{number:08x}", "shop", cluster, 0), "", 0, 0)
 
 
 @given(st.lists(st.sampled_from(["own", "lost", "trial"]), min_size=1, max_size=6), st.data())

@@ -89,8 +89,8 @@ def _notes(spec: Spec) -> list[str]:
         f"{spec.backup.max_downtime_s:g} s; a service's x-gary.backup can avoid that",
         *(f"backups leave out {line}" for line in left_out(state)),
     ]
-    if replicated:
-        notes.append(f"backups do not stop {listed(replicated)}: replicated data is read from a snapshot")
+    if as_files := [name for name in replicated if not state.services[name].backup.dump]:
+        notes.append(f"backups do not stop {listed(as_files)}: replicated data is read from a snapshot")
     if dumping := [service.name for service in spec.services if service.backup.dump]:
         notes.append(f"backups have a dump of {listed(dumping)} instead of the writable volumes and directories")
     if backend_of(spec.backup.repository) is Backend.DIRECTORY:

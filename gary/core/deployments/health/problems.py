@@ -356,6 +356,8 @@ def _of_held_replica(
         f"bring that host back online{first} permanently lost: restore a backup on another host and run "
         f"'{shell_command('gary release {} --to HOST', name)}'; without --to the service starts EMPTY"
     )
+    if backup_of(state) is not None:
+        fix += f". Or take the whole application back to its backup: {shell_command('gary restore {}', state.name)}"
     title = f"{name} is not running: its data is on {hosts}"
     yield Problem("", ProblemCode.DATA_UNREACHABLE, "Gary does not start a service without its data", fix, title)
 
