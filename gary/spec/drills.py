@@ -14,8 +14,8 @@ from gary.spec.host_data import application_directory
 from gary.spec.model import Spec
 
 LABEL: Final = "gary.drill"
-_SUFFIX: Final = "-drill"
-_STEM_LENGTH_MAX: Final = 63 - len(_SUFFIX)
+SUFFIX: Final = "-drill"
+_STEM_LENGTH_MAX: Final = 63 - len(SUFFIX)
 _VALUE: Final = r"(\S+) (\S+) ([0-9a-f]+) ([0-9a-f]+) (kept|temporary)"
 
 
@@ -59,12 +59,12 @@ def drill_name(application: str) -> str:
     """Return the name of the instance in which ``application`` is drilled."""
     if len(application) > _STEM_LENGTH_MAX:
         application = f"{application[: _STEM_LENGTH_MAX - 9]}-{digest(application)[:8]}"
-    return application + _SUFFIX
+    return application + SUFFIX
 
 
 def drill_of(spec: Spec | None) -> Drill | None:
     """Return the drill whose instance has ``spec``, or None for any other deployment."""
-    if spec is None or not spec.name.endswith(_SUFFIX) or not spec.services:
+    if spec is None or not spec.name.endswith(SUFFIX) or not spec.services:
         return None
     found = re.fullmatch(_VALUE, dict(spec.services[0].service_labels).get(LABEL, ""))
     if found is None or drill_name(found[1]) != spec.name:

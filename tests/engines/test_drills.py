@@ -85,8 +85,16 @@ def test_a_kept_drill_rehearses_an_upgrade(hosts: Cluster, project: Path) -> Non
     before = traces(host)
     assert "remove shop-drill" in host.agent.run("drill", "shop", "--backup", "--keep").output
     upgrade = "sqlite3 /data/shop.db 'update orders set n = 7; select n from orders' > /data/n; exec httpd -f -h /data"
-    file.write_text(file.read_text().replace("exec sleep 1000", upgrade))
+    changed, image = (
+        json.loads(file.read_text().replace("exec sleep 1000", upgrade)),
+        host.docker("images", "-q", IMAGE),
+    )
+    (project / "Dockerfile").write_text(f"FROM {IMAGE}\nENV VERSION=2\n")
+    changed["services"]["db"]["build"] = {"context": ".", "tags": [IMAGE]}
+    file.write_text(json.dumps(changed))
     host.agent.gary("deploy", str(file), "--name", "shop-drill")
+    assert host.docker("images", "-q", IMAGE) == image
+    assert "VERSION=2" in host.agent.run("exec", "shop-drill/db", "--", "env").output
     for app, orders in (("shop-drill", ["7"]), ("shop", ["1", "2"])):
         assert host.agent.run("exec", f"{app}/db", "--", *SQLITE, "select n from orders").output.split() == orders
     with User(host, project / "key").start("port-forward", "shop-drill/db", ":80") as gary:

@@ -9,11 +9,12 @@ import pytest
 
 from gary import operations as ops
 from gary.errors import CommandError, ErrorCode
-from gary.spec import BackupMethod, Spec
+from gary.spec import BackupMethod, Mount, MountType, Spec
+from gary.spec.host_data import UNKNOWN
 from simulations.host import Host
 from tests.gary.cli.test_dashboard_views import has_red
-from tests.simulations.support import app, first_of, soak
-from tests.simulations.test_backups import DB, DUMPING, WEB, shop
+from tests.simulations.support import app, first_of, settled, soak
+from tests.simulations.test_backups import DB, DUMPING, WEB, Site, on, shop
 from tests.simulations.test_replicated_backups import REPLICATED, ReplicatedSite
 
 pytestmark = pytest.mark.long
@@ -142,3 +143,21 @@ def test_a_refused_drill_is_no_result_and_spares_an_application_with_its_name() 
     it.cluster.deploy(it.home, app(1, name="shop-drill"))
     assert refusal(backup="newest") is ErrorCode.NAME_TAKEN
     assert ("web/1" in it.cluster.running(), "drills" in it.status()) == (True, False)
+
+
+def test_a_check_runs_in_each_replica_that_has_its_own_data() -> None:
+    it = DrillSite(shop(replace(DUMPING, replicas=2)), hosts=2)
+    it.store.check_output = lambda container: "500" if container.labels.slot == "db/2" else "0"
+    report = it.drill(backup="newest", checks=COUNT)
+    assert report["failures"] == ["the check in db/2 failed: it printed 0 where the original has 500"]
+
+
+def test_a_drill_runs_where_the_original_reads_a_path_of_its_host() -> None:
+    site = Site(None, hosts=2, has_private_networks=True)
+    home = site.cluster.hosts[0]
+    home.files.own["/srv/config"] = UNKNOWN
+    config = Mount(MountType.BIND, "/srv/config", "/config", read_only=True)
+    settled(site.cluster, shop(on(replace(DUMPING, mounts=(*DUMPING.mounts, config)), home.name)))
+    site.backup()
+    *_, report = site.cluster.operator(home, wait_s=300.0).command(ops.DRILL, {"app": "shop", "backup": "newest"})
+    assert (report["failures"], report["node_name"]) == ([], home.name)

@@ -156,6 +156,7 @@ def deploy(
 
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.compose_files import ComposeSelection, read_application
+    from gary.cli.images.drill_builds import with_own_tags
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.mounts.deploy_bundle import create_bundle
@@ -167,6 +168,7 @@ def deploy(
 
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = read_application(choice, client(context))
+    found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
     # These are sent only if set, because older agents reject them.

@@ -18,6 +18,7 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.deployment import Deployment
 from gary.core.drills.isolation import Isolated, isolate
 from gary.core.tasks import TaskFailed
+from gary.identity import service_of
 from gary.spec.drills import Drill
 
 CHECK_PAUSE_S = 2.0
@@ -115,7 +116,7 @@ class DrillSteps:
             retry_until = here.clock.now + CHECK_RETRY_S
         if not checks:
             report.not_checked.append("the contents of the data; add --check SERVICE=COMMAND")
-        for check in checks:
+        for check in (each for given in checks for each in _for_each_copy(given, isolated)):
             self._show(f"running the check in {check.service}")
             own = replace(check, service=isolated.renamed.get(check.service, check.service))
             while (drilled := await self._outcome(own, instance)).error and here.clock.now < retry_until:
@@ -138,3 +139,8 @@ class DrillSteps:
 
     def _show(self, step: str) -> None:
         self._source.job.step = step
+
+
+def _for_each_copy(check: Check, isolated: Isolated) -> list[Check]:
+    """A check of a service runs in each replica that has data of its own."""
+    return [replace(check, service=slot) for slot in isolated.renamed if service_of(slot) == check.service] or [check]

@@ -17,20 +17,29 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.spec.host_data import host_path_of, is_within, written_data
 from gary.spec.repositories import Backend, backend_of
+
+_ON_EVERY_HOST = {"/etc/localtime", "/etc/timezone"}
 
 
 async def candidates(here: CommandedNode, original: Deployment, *, from_backup: bool) -> list[NodeId]:
     """Return the members that suit a drill best, at least one. Raises ``CommandError``.
 
-    In order of importance, a member has copies of the most groups, has the memory, and serves the least data.
+    In order of importance, a member has copies of the most groups, is known to have the host paths that the services
+    read, has the memory, and serves the least data.
     """
     copies = dict.fromkeys(_readers(original), 0) if from_backup else await _count_copies(here, original)
     memory, state = await measure_memory(here, original), original.state
     obstacles = {node: _obstacle(here, state, node) for node in sorted(copies)}
     needed_bytes = memory.needed_bytes(state.services.values())
     ranks = {
-        node: (-copies[node], memory.available.get(node, 0) < needed_bytes, len(data_on(state, node)))
+        node: (
+            -copies[node],
+            -len(_read_paths(state, node)),
+            memory.available.get(node, 0) < needed_bytes,
+            len(data_on(state, node)),
+        )
         for node, obstacle in obstacles.items()
         if not obstacle
     }
@@ -39,6 +48,14 @@ async def candidates(here: CommandedNode, original: Deployment, *, from_backup: 
         message = f"no host that can read the data of {original.name} can run a drill: {reasons}"
         raise CommandError(ErrorCode.REFUSED, message, "'gary nodes' and 'gary doctor' show more")
     return [node for node, rank in ranks.items() if rank == min(ranks.values())]
+
+
+def _read_paths(state: State, node: NodeId) -> set[str]:
+    """Return the paths of ``node`` that its replicas read, and that a drill does not bring with it."""
+    written = [path for service in state.services.values() for path in map(host_path_of, written_data(service)) if path]
+    services = filter(None, (state.service(promise.slot) for promise in state.promises_of(node)))
+    read = {host_path_of(m) for each in services for m in each.mounts if m.read_only and m.payload is None}
+    return {path for path in read - _ON_EVERY_HOST if path and not any(is_within(path, each) for each in written)}
 
 
 def _readers(original: Deployment) -> list[NodeId]:
