@@ -117,6 +117,8 @@ def _failed(app: str, status: Answer, restore: Answer) -> NotConverged:
     advice = f"The agents keep trying. To follow them: {shell_command('gary status {} --watch', app)}"
     if not all(row.get("is_retried") for row in failures):
         advice = f"Gary has given up the load. Remove the cause, then run: {shell_command('gary restore {}', app)}"
+    remove = shell_command("gary remove {}", app)
+    way_back = f"To give up, run '{remove}' and deploy again; the services start with the data that is then in place."
     waiting = ", ".join(as_strings(restore.get("waiting")))
     lines = (f"  {line}" for line in causes or problem_lines(status))
-    return NotConverged(f"{app}: the data of {waiting} is not restored.", *lines, advice)
+    return NotConverged(f"{app}: the data of {waiting} is not restored.", *lines, advice, way_back)

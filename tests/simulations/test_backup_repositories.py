@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
+from gary.cli.output.backups import plan_lines
 from gary.errors import CommandError
 from gary.spec import Port, RestartCondition, RestartPolicy, Retention, Service, to_json
 from tests.simulations.support import first_of
@@ -33,6 +34,7 @@ def test_damage_fails_every_backup_and_stops_retention_until_all_data_has_passed
         it.cluster.run(10.0)
     assert (it.status()["backup"]["last"]["id"], good in it.ids()) == (good, True)
     assert (finding(it)["verdict"], it.member.agent.gauges()["backups_failing"]) == ("problem", 1)
+    assert "the repository is damaged" in plan_lines(it.ask("read_backup"))[-1]
     it.repository.damaged_packs, it.repository.check_error = set(), ""
     assert [it.backup()["id"]] == it.ids()
     assert finding(it)["verdict"] == "ok"

@@ -60,6 +60,9 @@ def test_the_attempts_are_bounded_across_restarts_and_their_data_is_told_from_th
     assert (len(it.store.loads), list(it.cluster.running())) == (3, ["db/1"])
     assert [row["is_retried"] for row in restore["failures"]] == [False]
     assert [row["is_partial"] for row in restore["set_aside"]] == [False, True, True]
+    it.restore()
+    it.until(lambda: it.starts)
+    assert [row["is_partial"] for row in it.status()["restore"]["set_aside"]] == [False, True, True, True]
 
 
 @pytest.mark.parametrize(

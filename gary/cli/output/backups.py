@@ -63,11 +63,13 @@ def backups_table(answer: Answer) -> RenderableType:
 def plan_lines(plan: Answer) -> list[str]:
     origin = "" if plan.get("is_from_this_cluster") else ", from another cluster"
     when = f"{_time(plan.get('started_at'))} ({age(plan.get('age_s'))})"
+    drill = shell_command("gary drill {} --backup {}", str(plan.get("name")), str(plan.get("id")))
     return [
         f"{cell(plan.get('name'))}: backup {cell(plan.get('id'))} of {when}{origin}",
         *_part_lines(plan),
         *left_out_lines(plan),
         *(f"{slot} gets another host, because its own is down" for slot in as_strings(plan.get("released"))),
+        *([f"warning: the repository is damaged; test this backup first: {drill}"] if plan.get("damage") else []),
     ]
 
 

@@ -51,6 +51,8 @@ class Restorer:
         self._retry_s = RETRY.first_s
         self._has_switched = False
         self._last_error = ""
+        own = (record for record in deployment.state.restores if record.node == here.node)
+        self._half_loaded_before = {slot for record in own for slot in record.half_loaded}
 
     def progress(self) -> dict[Slot, str]:
         return {} if self.job is None else dict.fromkeys(self._slots, self.job.progress())
@@ -142,7 +144,7 @@ class Restorer:
         supervisor.stopped_for_now = dict.fromkeys(self._slots, restores.RESTORING)
         try:
             record = self._record()
-            if self._slots[0] in record.repeated:
+            if self._slots[0] in (*record.repeated, *self._half_loaded_before):
                 label, record = "data of the failed load", replace(record, partial=(*record.partial, *set_aside))
             else:
                 label, record = "previous data", replace(record, set_aside=(*record.set_aside, *set_aside))
@@ -169,8 +171,8 @@ class Restorer:
         self._has_switched = True
         set_aside = await job.tasks.io(SwitchToCopy(job.id))
         deployment.data_gate.restored(owner.services)
-        job.step = "moving its data into replicated storage"
         for group in groups_with(here, deployment, self._slots):
+            job.step = "moving its data into replicated storage"
             await import_restored(job, group, owner, tuple(found.mount for found in data))
         return set_aside
 

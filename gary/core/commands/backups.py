@@ -35,7 +35,7 @@ from gary.core.commands.deployments import check_name_available, deploy, parse_s
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots
-from gary.core.deployments.data.backup_history import backup_of
+from gary.core.deployments.data.backup_history import backup_of, last_record
 from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
@@ -97,6 +97,7 @@ class Repositories:
             chosen = choose_backup(here, snapshots, access, command["id"] or "", lineage)
             manifest = await read_manifest(here, access, chosen, snapshots)
         others = sorted({each.name.application for each in catalog.complete_backups(snapshots)} - {name})
+        record = None if deployment is None else last_record(deployment.state, backup)
         spec = _restoring_spec(here, chosen, manifest, backup, deployment)
         return {
             **describe_backup(here, chosen),
@@ -108,6 +109,7 @@ class Repositories:
             "left_out": list(manifest.left_out),
             "released": [] if deployment is None else lost_slots(deployment.state, deployment.view(), spec),
             "missing_applications": [each for each in others if not command.is_confined and _is_missing(here, each)],
+            "damage": "" if record is None else record.check.damage,
             "content": manifest.content,
             "spec": specs.to_json(spec),
         }

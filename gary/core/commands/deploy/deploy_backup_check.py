@@ -41,5 +41,6 @@ async def backup_warnings(here: CommandedNode, name: str, backup: Backup) -> lis
     restore = shell_command("gary restore {} --backup {}", name, "ID" if newest[1:] else newest[0].name.id)
     return [
         f"{backup.repository} already has {counted(len(found), 'backup')} of {name}, and a deploy restores no data; "
-        f"the newest: {summarize_backups(here, newest)}; to get that data back after the deploy, run: {restore}"
+        f"the newest: {summarize_backups(here, newest)}; only if {name} lacks its data after the deploy, "
+        f"run: {restore}"
     ]

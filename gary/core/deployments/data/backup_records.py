@@ -80,6 +80,11 @@ class RestoreRecord:
     repeated: tuple[Slot, ...] = ()
     partial: tuple[str, ...] = ()
 
+    @property
+    def half_loaded(self) -> set[Slot]:
+        """The slots whose load has begun, and has not succeeded."""
+        return {self.loading, *dict(self.failed), *self.repeated} - {"", *self.done}
+
 
 def encode_backup(record: BackupRecord) -> list[object]:
     good = [record.good, record.good_at_s, record.size_bytes]

@@ -34,10 +34,15 @@ def records(state: State) -> list[RestoreRecord]:
 
 
 def record_of(state: State, node: NodeId) -> RestoreRecord:
-    """Return the node's record of the current restore, which must exist. It is empty if the node has done nothing."""
+    """Return the node's record of the current restore, which must exist, or else a new record."""
     restore = restore_of(state)
     assert restore is not None
-    return next((record for record in records(state) if record.node == node), RestoreRecord(node, restore.id))
+    last = next((record for record in state.restores if record.node == node), RestoreRecord(node, restore.id))
+    if last.restore == restore.id:
+        return last
+    if last.half_loaded:  # The data from before that restore is still the last that was in use.
+        return RestoreRecord(node, restore.id, set_aside=last.set_aside, partial=last.partial)
+    return RestoreRecord(node, restore.id)
 
 
 def unfinished(state: State) -> dict[Slot, dict[int, BackupPart]]:
