@@ -125,6 +125,7 @@ def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, Answe
 def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandError | None) -> Answer:
     """Read the service from the Compose file, build it, and upload what it needs. Return arguments for ``run``."""
     from gary.cli.compose_files import has_default_file, read_application
+    from gary.cli.images.drill_builds import with_own_tags
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
@@ -134,7 +135,7 @@ def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandErr
     if missing is not None and not has_default_file(choice):
         hint = f"{missing.hint}; for a service behind a profile, name its Compose file with --file"
         raise CommandError(missing.code, missing.message, hint)
-    found = read_application(choice, agent)
+    found = with_own_tags(read_application(choice, agent), agent)
     if found.spec.service(choice.service) is None:
         raise missing or BadInput(f"the Compose file has no service {choice.service!r}")
     if missing is not None and found.own_name != found.spec.name:

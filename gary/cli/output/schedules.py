@@ -9,6 +9,7 @@ from gary.cli.client import Answer
 from gary.cli.output.cells import cell, local_time, reason_cell, rows_of
 from gary.cli.output.styles import BAD, PENDING, indented, styled_state
 from gary.cli.output.tables import TextTable
+from gary.shell_commands import shell_command
 
 _RUNS_SHOWN = 10
 _STYLES = {"interrupted": PENDING, "missed": BAD}
@@ -31,13 +32,18 @@ def schedule_parts(answer: Answer) -> list[RenderableType]:
             cell(run.get("node_name")),
             reason_cell(run.get("reason")),
         )
-    return ["", Text("Schedules"), *(indented(_job_line(job)) for job in jobs), *(("", table) if runs else ())]
+    return [
+        "",
+        Text("Schedules"),
+        *(indented(_job_line(cell(answer.get("name")), job)) for job in jobs),
+        *(("", table) if runs else ()),
+    ]
 
 
-def _job_line(job: Answer) -> str:
+def _job_line(app: str, job: Answer) -> str:
     head = f"{cell(job.get('service'))}: {cell(job.get('schedule'))} ({cell(job.get('timezone'))})"
     if job.get("is_paused"):
-        return f"{head}, paused by a restore, until 'gary start APP --resume' or a deploy"
+        return f"{head}, paused by a restore, until '{shell_command('gary start {} --resume', app)}' or a deploy"
     if job.get("next_at") is None:
         return f"{head}, no replicas"
     if not job.get("is_late"):
