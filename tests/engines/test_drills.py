@@ -10,11 +10,14 @@ from typing import Any
 
 import pytest
 
+from simulations.releases.archive import releases
 from tests.engines import test_backups
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host
+from tests.engines.releases import PRESENT, released
 from tests.engines.streams import User, read_until
 from tests.engines.test_backups import IMAGE, READY_WITHIN_S, check, deploy, run_in, service
+from tests.engines.test_upgrading import restart
 from tests.interrupts import interrupt
 
 pytestmark = pytest.mark.engine
@@ -121,3 +124,21 @@ def test_an_interrupted_drill_is_removed(hosts: Cluster, project: Path, end: str
             interrupt(gary)
         assert gary.wait(READY_WITHIN_S)
     hosts.eventually(lambda: traces(host) == before, READY_WITHIN_S, "the drill is gone")
+
+
+@pytest.mark.soak
+def test_a_drill_runs_while_the_other_hosts_have_the_last_release(hosts: Cluster, project: Path) -> None:
+    everyone = hosts.start_agents(3, release=released(releases()[-1]))
+    for host in everyone:
+        host.engine.import_image(image_archive("sqlite3"), IMAGE)
+    db = service(START, init=True, volumes=["data:/data"], healthcheck=check(*SQLITE, "select * from orders"))
+    deploy(everyone[0], project, f"{project}/repository", {"db": db | {"x-gary": {"replicate": True}}})
+    run_in(everyone, "db/1", *SQLITE, "insert into orders values (1)")
+    everyone[0].agent.gary("backup", "shop")
+    before = hosts.placed()
+    holder = next(host for host in everyone if not host.running())
+    restart(holder, PRESENT)
+    hosts.eventually(lambda: hosts.sees(holder, everyone), READY_WITHIN_S, "the upgraded host is back")
+    done = holder.agent.run("drill", "shop", *COUNT)
+    assert (done.exit_code, hosts.placed()) == (0, before), done.talk + done.output
+    assert ["1", "1"] in map(str.split, done.output.splitlines()), done.output

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.engines.hosts import Host, cluster
+from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.releases import REPOSITORY
 from tests.engines.requirement import backup_tools, require_engines
 from tests.programs import images
@@ -28,6 +29,7 @@ TIMEOUT_S = 400.0
 
 @dataclass(frozen=True)
 class Shop:
+    hosts: Cluster
     host: Host
     directory: Path
 
@@ -60,6 +62,10 @@ class Shop:
         (container,) = (each for each in self.host.running() if each.slot == "db/1")
         return self.host.docker("exec", container.id, *command).splitlines()
 
+    def runs(self, program: bytes) -> bool:
+        processes = self.host.machine.outside(Path("/proc")).glob("[0-9]*/cmdline")
+        return any(program in process.read_bytes() for process in processes)
+
     def psql(self, connection: str, *statements: str) -> list[str]:
         return self.run("psql", "-qAt", "-vON_ERROR_STOP=1", connection, *(f"-c{each}" for each in statements))
 
@@ -69,7 +75,7 @@ def shop() -> Iterator[Shop]:
     require_engines()
     backup_tools()
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory, cluster(1) as hosts:
-        yield Shop(hosts.start_agents(1)[0], Path(directory))
+        yield Shop(hosts, hosts.start_agents(1)[0], Path(directory))
 
 
 @pytest.mark.parametrize(
@@ -109,16 +115,24 @@ def test_postgresql_gets_back_exactly_its_databases_and_roles(shop: Shop, enviro
     ids=("of Gary 0.16", "cut off"),
 )
 def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, load: str, failures: int) -> None:
+    (gate := shop.directory / "gate").mkdir()
     changes = {
+        "volumes": ["data:/var/lib/postgresql/data", f"{gate}:/gate:ro"],
         "environment": {"POSTGRES_PASSWORD": PASSWORD},
         "healthcheck": {"test": "pg_isready", "start_period": "1m", "retries": 60},
         "x-gary": {"backup": {"dump": "pg_dump -U postgres -Fc postgres", "load": load}},
     }
-    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, f"SELECT pg_sleep(4); {ORDERS}", **changes)
+    init = f"\\! while [ -e /gate/closed ]; do sleep 0.1; done\n{ORDERS}"
+    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, init, **changes)
     shop.run("sh", "-c", "until pg_isready -h 127.0.0.1; do sleep 0.2; done")
     shop.psql("user=postgres", "UPDATE orders SET id = 2")
     assert "the dump of db/1 has only" in shop.gary("backup")["warnings"][0]
-    assert shop.restore() == failures
+    (gate / "closed").touch()
+    with ThreadPoolExecutor() as pool:
+        restore = pool.submit(shop.restore)
+        shop.hosts.eventually(lambda: restore.done() or shop.runs(b"pg_restore"), TIMEOUT_S, "the load begins")
+        (gate / "closed").unlink()
+    assert restore.result() == failures
     assert shop.psql("user=postgres", "TABLE orders") == ["2"]
 
 

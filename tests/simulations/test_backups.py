@@ -274,6 +274,7 @@ def test_nothing_starts_while_the_repository_fails_even_after_another_deploy() -
         new.backup()
     new.until(new.is_restored, 200.0)
     assert new.starts[0] == ("db/1", saved)
+    assert not new.status()["backup"]["failure"], "a refused command is not a failed backup"
 
 
 def test_replicas_with_different_data_never_share_a_restored_volume() -> None:

@@ -35,6 +35,7 @@ def test_an_operator_who_deploys_first_is_led_to_the_real_backup_and_chooses_onc
 
     new.restore(id=real)
     new.until(new.is_restored)
+    assert empty not in str(new.status()["backup"])
     new.cluster.answer(new.member, "start", {"app": "shop"})
     assert "gary start shop --resume" in advice(new)
     new.starts.clear()

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
-from itertools import groupby
+from itertools import groupby, pairwise
 
 from gary import spec as specs
 from gary.core.io.backup_requests import Snapshot
@@ -27,8 +27,8 @@ from gary.spec.schedules import periods_of
 
 MANIFEST_FORMAT = 1
 ID_SIZE_BYTES = 4
-GAP_S_MAX = 35 * 86_400
-"""A backup that is dated further after the previous one may come from a clock that has jumped."""
+GAP_S_MIN, GAP_S_MAX = 2 * 86_400, 35 * 86_400
+"""A backup that follows over twice the previous gap, within these limits, may come from a clock that has jumped."""
 
 
 class Role(StrEnum):
@@ -214,8 +214,9 @@ def _plausibly_dated(dates_s: Mapping[BackupName, int]) -> list[BackupName]:
     series = ends[-1:]
     while len(series) < len(ends):
         series += previous[series[-1]]
-    has_gap = len(series) > 1 and dates_s[series[0]] - dates_s[series[1]] > GAP_S_MAX
-    return series[1:] if has_gap else series
+    gaps_s = (dates_s[newer] - dates_s[older] for newer, older in pairwise(series))
+    gap_s, previous_gap_s = next(gaps_s, 0), next(gaps_s, GAP_S_MAX)
+    return series[1:] if gap_s > min(max(GAP_S_MIN, 2 * previous_gap_s), GAP_S_MAX) else series
 
 
 def obsolete_snapshots(

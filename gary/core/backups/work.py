@@ -136,6 +136,8 @@ class BackupWork:
         if "id" in arguments:
             if run is None or run.name.id != arguments["id"]:
                 raise CommandError(ErrorCode.NOT_FOUND, "the agent was restarted during the backup")
+        elif reason := obstacle(self.deployment.state):
+            return {"failure": reason}
         elif run is not None and run.job.is_running:
             run.only_opens = False
         else:

@@ -1,6 +1,6 @@
 """Turn the spec of an application into that of its drill, which can harm neither the original nor the outside.
 
-A service is built anew from the fields in ``KEPT`` and those that ``_isolated`` rewrites. Every other field gets its
+A service is rebuilt from the fields in ``KEPT`` and those that ``_isolated`` rewrites. Every other field gets its
 default, also one that is added later. A service that needs its host is left out. Isolating twice changes nothing.
 """
 

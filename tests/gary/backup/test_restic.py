@@ -346,8 +346,8 @@ async def test_any_check_finds_a_missing_pack_or_a_damaged_index(here: Host) -> 
 @pytest.mark.parametrize("version", ["current"], indirect=True)
 async def test_retention_keeps_what_restic_forget_keeps(here: Host) -> None:
     await opened(here)
-    file, times = write(here.files / "file", "one"), [1_706_529_600 + hours * 3600 for hours in (200, 30, 25, 1, 0)]
-    names = [BackupName(str(time_s), "shop", APP, time_s) for time_s in times]
+    file, times = write(here.files / "file", "one"), [1_706_529_600 + hours * 3600 for hours in (200, 170, 25, 1, 0)]
+    names = {BackupName(str(time_s), "shop", APP, time_s): time_s for time_s in times}
     for name in names:
         by_hand(
             here, "backup", "--tag", name.id, "--time", time.strftime("%F %T", time.gmtime(name.started_s)), str(file)

@@ -64,7 +64,7 @@ def test_retention_follows_restics_rules() -> None:
 
 @given(
     st.integers(3, 15),
-    st.integers(-19_000, -40) | st.integers(40, 19_000),
+    st.integers(-19_000, -40) | st.integers(2, 40) | st.integers(40, 19_000),
     st.builds(Retention, st.just(0), *[st.integers(2, 3)] * 5),
 )
 def test_a_backup_with_a_wrong_date_displaces_no_other(night: int, error_days: int, keep: Retention) -> None:

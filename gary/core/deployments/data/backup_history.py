@@ -29,11 +29,13 @@ def last_record(state: State, backup: Backup) -> BackupRecord | None:
     if not found:
         return None
     good = max(found, key=lambda record: (record.good_at_s, record.good, record.good_ahead_s))
+    # The operator has restored another cluster's backup instead, so this one does not have the present data.
+    is_passed_over = state.lineage is not None and good.good in state.lineage.passed_over
     return replace(
         max(found, key=lambda record: (record.at_s, record.node)),
         since_s=min(record.since_s for record in found),
         is_opened=any(record.is_opened for record in found),
-        good=good.good,
+        good="" if is_passed_over else good.good,
         good_at_s=good.good_at_s,
         good_ahead_s=good.good_ahead_s,
         size_bytes=good.size_bytes,
