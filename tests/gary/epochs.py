@@ -6,10 +6,11 @@ import itertools
 from collections.abc import Callable
 
 from crdt import Replica
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit_in
+from gary.core.deployments.documents.draft import Draft
 from gary.identity import NodeId
 from tests.gary.facts import Copy
 

@@ -7,9 +7,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from crdt import Replica
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import DocumentMember, Promise, PromiseState, Role, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.resources import AvailableResources

@@ -15,9 +15,10 @@ from gary import formats
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.networks.addresses import SPACE
 from gary.core.deployments.scheduling.cluster_view import ClusterView

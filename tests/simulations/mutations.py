@@ -277,7 +277,7 @@ MUTATIONS = (
     Mutation(
         check="one writer",
         bug="compaction rewrites the promises of other nodes",
-        file="gary/core/deployments/documents/document.py",
+        file="gary/core/deployments/documents/draft.py",
         old="if owner != self._node or place in self._writes:",
         new="if place in self._writes:",
         scenario="frequent-compaction",

@@ -9,7 +9,7 @@ from typing import Any
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.io.effects import Reply
 from gary.core.messaging.rpc import Responder
 from gary.core.tasks import Future, TaskFailed

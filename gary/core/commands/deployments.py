@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from gary import formats
@@ -17,23 +16,21 @@ from gary.core.commands.deploy import deploy_replication, deploy_warnings
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
-from gary.core.commands.deployment_lookup import held, still_to_deploy, to_deploy
-from gary.core.commands.mounts.application_directory import with_planned_sources
-from gary.core.commands.mounts.carry_over import (
-    newly_read_data,
-    services_with_new_data,
-    with_host_paths,
-    writable_relative_mounts,
+from gary.core.commands.deploy.deploy_specs import (
+    refusing_bad_specs,
+    with_carried_over,
 )
-from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
+from gary.core.commands.deployment_lookup import held, still_to_deploy
+from gary.core.commands.mount_planning import (
+    _grouped,
+    max_rooms,
+    plan_data,
+    plan_mounts,
+)
 from gary.core.commands.mounts.initial_contents import (
-    Hosts,
     MountPlan,
-    plan_initial_contents,
-    relative_mounts_to_search,
-    report_host_paths,
 )
-from gary.core.commands.mounts.path_search import PathSearchResult, search_paths
+from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
 from gary.core.commands.operators import parse_credential
@@ -44,7 +41,7 @@ from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.chosen_locations import record_locations, with_locations
-from gary.core.deployments.data.data_places import newest_data, stored_data, with_retained
+from gary.core.deployments.data.data_places import newest_data, stored_data
 from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.data.replicated_groups import replicated_slots
@@ -55,35 +52,27 @@ from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
-from gary.core.host.resources import AvailableResources
 from gary.core.tasks import TimedOut, wait_for
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, Generation, NodeId, Slot, next_clock, service_of
+from gary.identity import DeploymentId, Generation, Slot, next_clock, service_of
 from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
-from gary.spec import Mode, Mount, Spec, SpecError
+from gary.spec import Mode, Spec, SpecError
 from gary.spec.drills import drill_of
 from gary.spec.external import PREFIX
-from gary.spec.files import shown_path
-from gary.spec.host_data import FILE, TREE
 from gary.spec.hostnames import stated_hostnames, without_hostnames
-from gary.spec.pinning import with_pins_of, with_restart_dependents
-from gary.spec.replication_defaults import mentions_replication
+from gary.spec.pinning import with_restart_dependents
 from gary.spec.replication_faults import with_groups
-from gary.spec.revisions import with_versions_of
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
-    from gary.core.commands.mounts.project_search import ProjectSearch
 
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
 """Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
 MARK_SIZE_BYTES = 6
-VERSION_SIZE_BYTES = 8
-_DIGESTS = "the image digests"
 
 
 async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
@@ -106,13 +95,13 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
-        spec, seeding, take_over = await _plan_data(here, spec, granted, command)
+        spec, seeding, take_over = await plan_data(here, spec, granted, command)
 
     async def store(command: Command) -> tuple[Spec, Json]:
         deployment = still_to_deploy(here, spec.name, granted)
         if deployment is not None and deployment.state.drill:
             raise CommandError(ErrorCode.NAME_TAKEN, f"the name {spec.name!r} was just taken by a drill")
-        whole = _with_carried_over(here, State() if deployment is None else deployment.state, spec)
+        whole = with_carried_over(here, State() if deployment is None else deployment.state, spec)
         if deployment is None:
             return whole, await _create(here, id, whole, command, seeding, take_over)
         return whole, await _write(here, deployment, whole, command, seeding)
@@ -147,182 +136,10 @@ async def _deploy_to_drill(here: CommandedNode, command: Command, deployment: De
     isolated = isolated_change(deployment.state, command, given)
     spec = await permitted(here, command, deployment, replace(given, networks=()))
     still_to_deploy(here, spec.name, deployment)
-    spec = await _plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
+    spec = await plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
     seeding.notes = [f"{spec.name} is a drill, and stays isolated", *isolated.notes]
     seeding.warnings = [f"{each.service} is left out: {each.reason}" for each in isolated.left_out]
-    return await _write(here, deployment, _with_carried_over(here, deployment.state, spec), command, seeding)
-
-
-async def _plan_data(
-    here: CommandedNode, spec: Spec, granted: Deployment | None, command: Command
-) -> tuple[Spec, MountPlan, TakeOverPlan | None]:
-    """Plan the mounts. If there is new data, first search the hosts for what the application has outside Gary."""
-    id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
-    seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
-    has_new_data = services_with_new_data(state, spec) or any(newly_read_data(state, spec, s) for s in spec.services)
-    if command["use_data"] and not has_new_data:
-        seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
-    if not has_new_data and not command.has_flag("take_over"):
-        return await _plan_mounts(here, spec, deployment, command, seeding, None), seeding, None
-    from gary.core.commands.mounts import existing_data, project_search
-
-    search = await project_search.search_project(here, id, spec)
-    deployment, hosts = still_to_deploy(here, spec.name, granted), _hosts(here, id, command)
-    state = State() if deployment is None else deployment.state
-    if command.has_flag("take_over"):
-        from gary.core.commands.deploy.take_over_plan import plan_take_over
-
-        spec, take_over = plan_take_over(state, spec, search, hosts, seeding)
-    stopping = {container.id for container in take_over.containers} if take_over else ()
-    existing_data.check_no_other_instance(state, spec, search, hosts, stopping)
-    if take_over is not None:
-        return await _plan_mounts(here, spec, deployment, command, seeding, None, take_over), seeding, take_over
-    existing_data.report_unasked(spec, search, hosts, seeding)
-    if deployment is None and not command.is_confined:
-        existing_data.report_unused_projects(spec, search, hosts, seeding)
-    return await _plan_mounts(here, spec, deployment, command, seeding, search), seeding, None
-
-
-async def _plan_mounts(
-    here: CommandedNode,
-    given: Spec,
-    deployment: Deployment | None,
-    command: Command,
-    seeding: MountPlan,
-    search: ProjectSearch | None,
-    take_over: TakeOverPlan | None = None,
-    found: PathSearchResult | None = None,
-) -> Spec:
-    """Return the spec with its bind mounts as planned, and add to ``seeding``. ``search`` has the hosts' volumes.
-
-    ``found`` is what the hosts have at the mounted paths. If it is None and those paths or any new data matter, the
-    hosts are searched, and the plan is made again from the state after that.
-    """
-    id, spec = here.enrolment.id_of(given.name), given
-    state = State() if deployment is None else deployment.state
-    spec = restored_specs.with_unfinished_restore(state, spec)
-    spec = with_planned_sources(here, command, state, spec)
-    if deployment is not None:
-        check_name_available(deployment, spec, command)
-        spec = with_host_paths(state, spec, partial(_with_carried_over, here, state))
-    is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= formats.NEW_DIRECTORIES
-    absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
-    judged = _paths_to_judge(state, spec)
-    mounts = [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
-    chooses = search is not None or (take_over is not None and deployment is None)
-    if found is None and (mounts or chooses):
-        _check_contents_included(mounts, command)
-        found, nodes = PathSearchResult(), _nodes_to_search(here, state, mounts)
-        if mounts:
-            found = await search_paths(here, id, spec, mounts, nodes, asks_shared=bool(judged))
-        if chooses:
-            from gary.core.commands.data_choice.search import choose_data
-
-            await choose_data(here, command, state, spec, _hosts(here, id, command), found, take_over, seeding)
-        deployment = to_deploy(here, spec.name)
-        if state.effective != (None if deployment is None else deployment.state.effective):
-            message = f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its data"
-            raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
-        if command.has_flag("take_over"):  # The services get Compose's directories, not those of an earlier deploy.
-            found.former.clear()
-        return await _plan_mounts(here, given, deployment, command, seeding, search, take_over, found)
-    state = with_locations(state, seeding.locations)
-    spec, waiting, warnings = _covered(here, state, spec, found or PathSearchResult(), command)
-    spec, notes = _grouped(here, state, spec, found or PathSearchResult(), waiting)
-    if search is not None:
-        from gary.core.commands.mounts.existing_data import place_at_existing_volumes
-
-        place_at_existing_volumes(state, spec, search, _hosts(here, id, command), seeding)
-    if writable_relative_mounts(spec):
-        spec = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command), seeding)
-    if search is not None and found is not None:
-        from gary.core.commands.mounts.existing_data import place_at_existing_directories
-
-        place_at_existing_directories(state, spec, found, _hosts(here, id, command), seeding)
-    if judged and found is not None:
-        from gary.core.commands.mounts.existing_paths import place_at_existing_paths
-
-        place_at_existing_paths(state, spec, found, _hosts(here, id, command), seeding)
-    if absolute and found is not None:
-        hosts = _hosts(here, id, command)
-        spec = with_new_directories(state, spec, found, hosts, seeding, is_dry_run=is_dry_run)
-    else:
-        spec = replace(spec, new_directories=())
-    report_host_paths(state, given, spec, seeding)
-    adopted = with_retained(state, here.retained_data.of(id), here.node).adopted.union(seeding.adopted)
-    bound = deploy_warnings.adoption_warnings(spec, adopted)
-    seeding.waiting, seeding.warnings = waiting.union(bound), [*seeding.warnings, *warnings, *bound.values()]
-    seeding.notes += notes
-    return spec
-
-
-def _covered(
-    here: CommandedNode, state: State, spec: Spec, found: PathSearchResult, command: Command
-) -> tuple[Spec, set[str], list[str]]:
-    """Return the fields of the deploy's ``Coverage``. An agent without replicated data never loads that module."""
-    if not any(map(mentions_replication, (*spec.services, *state.services.values()))):
-        return spec, set(), []
-    from gary.core.commands.mounts.coverage import plan_coverage
-    from gary.core.commands.mounts.path_owners import PathOwners
-
-    cluster, usable = here.cluster, max(state.format, here.upgrade.settled)
-    may_select = usable >= formats.DATA_SELECTION or command.has_flag("no_way_back")
-    plan = plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
-    return plan.spec, plan.waiting, plan.warnings
-
-
-def _grouped(
-    here: CommandedNode, state: State, spec: Spec, found: PathSearchResult, waiting: set[str]
-) -> tuple[Spec, list[str]]:
-    """Return ``spec`` with its replicated groups, and notes about them."""
-    if not any(service.replicate for service in spec.services):
-        return spec, []
-    from gary.core.commands.deploy.deploy_groups import Surroundings, plan_groups
-
-    cluster, id = here.cluster, here.enrolment.id_of(spec.name)
-    readable = [max(state.format, here.upgrade.settled), *map(cluster.reads, (*cluster.alive, *cluster.away()))]
-    retained = here.retained_data.of(id)
-    may_join = min(filter(None, readable)) >= formats.NAMED_GROUPS and (bool(retained) or len(cluster.owners(id)) < 2)
-    around = Surroundings(may_join, _max_rooms(here, state), found, waiting, here.replicator.left_behind(id))
-    return plan_groups(with_retained(state, retained, here.node), spec, around)
-
-
-def _with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
-    """Return ``spec`` with the secret versions, image digests and restart labels of earlier deploys."""
-    latest_first = [
-        state.specs[generation]
-        for generation in sorted(state.specs, key=lambda generation: generation.order, reverse=True)
-    ]
-    earlier = [] if state.spec is None else [state.spec, *latest_first]
-    with _refusing_bad_specs(_DIGESTS):
-        spec = with_versions_of(earlier, spec, partial(here.random_hex, VERSION_SIZE_BYTES))
-        spec = with_pins_of(earlier, spec)
-        specs.encode(spec)
-    if state.spec is not None:
-        with _refusing_bad_specs():
-            spec = specs.with_restarts_of(state.spec, spec)
-            specs.encode(spec)
-    return spec
-
-
-def _nodes_to_search(here: CommandedNode, state: State, mounts: Sequence[Mount]) -> list[NodeId]:
-    """Return the other live nodes to search for the host paths of ``mounts``.
-
-    A path that is new to the deployment could be on any host. For known paths, only its members are searched.
-    """
-    cluster, known = here.cluster, writable_relative_mounts(state.spec)
-    nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
-    others = (node for node in nodes if node != here.node and node in cluster.alive)
-    return [node for node in others if cluster.reads(node) >= formats.HOMES]
-
-
-def _hosts(here: CommandedNode, id: DeploymentId, command: Command) -> Hosts:
-    cluster = here.cluster
-    rooms = {node: room for node in cluster.alive if (room := cluster.room(node)) is not None}
-    have_homes = bool(cluster.owners(id) or here.retained_data.of(id))
-    others = {node: cluster.room(node) for node in (*cluster.alive, *cluster.away()) if node not in rooms}
-    client_node = "" if command.operator else here.node
-    return Hosts(rooms, cluster.display_name, cluster.away(), client_node, have_homes, others)
+    return await _write(here, deployment, with_carried_over(here, deployment.state, spec), command, seeding)
 
 
 def _spec(here: CommandedNode, command: Command, deployment: Deployment | None = None) -> Spec:
@@ -375,7 +192,7 @@ async def restart(here: CommandedNode, command: Command, deployment: Deployment)
     if not names:
         hint = f"to run a finished job again, name it: {shell_command('gary restart {}/SERVICE', state.name)}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no running services", hint)
-    with _refusing_bad_specs():
+    with refusing_bad_specs():
         spec = specs.restarted(state.spec, with_restart_dependents(state.spec, names), here.random_hex(MARK_SIZE_BYTES))
         specs.encode(spec)
     return await change(here, deployment, spec, command, {})
@@ -485,19 +302,9 @@ def _plan_replication(
     planned["address_changes"] = deploy_warnings.changing_addresses(spec, rooms, waiting)
 
 
-def _max_rooms(here: CommandedNode, state: State | None) -> list[AvailableResources]:
-    """Return the capacity of each live node. What the deployment uses, according to ``state``, counts as free."""
-    cluster, rooms = here.cluster, []
-    for node in sorted(cluster.alive):
-        if (profile := cluster.profile(node)) is not None:
-            kept = () if state is None else map(state.promised, state.promises_of(node))
-            rooms.append(deploy_warnings.max_free_capacity(profile, filter(None, kept)))
-    return rooms
-
-
 def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Command, seeding: MountPlan) -> list[str]:
     """Return warnings about replicas that will not fit, cannot update start-first, or cannot fail over."""
-    cluster, rooms = here.cluster, _max_rooms(here, state)
+    cluster, rooms = here.cluster, max_rooms(here, state)
     warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
     if command.operation not in (ops.SCALE, ops.STOP, ops.START):
         warnings += updates.warnings(None if state is None else state.spec, spec)
@@ -706,42 +513,6 @@ def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
     return spec
 
 
-def check_name_available(deployment: Deployment, spec: Spec, command: Command) -> None:
-    """Raise ``CommandError`` if the name of ``spec`` is taken by a shared network or an unrelated application.
-
-    An application is unrelated if it has no service name in common with ``spec``. ``--replace`` overrides that.
-    """
-    old = deployment.state.spec
-    assert old is not None
-    if old.is_network or spec.is_network:
-        what = "a shared network" if old.is_network else "an application"
-        message = f"the name {spec.name!r} is taken by {what}"
-        hint = "choose another name; 'gary ps' and 'gary network ls' list the names in use"
-        raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
-    shared = {service.name for service in old.services} & {service.name for service in spec.services}
-    if not shared and not command.has_flag("replace"):
-        running = ", ".join(service.name for service in old.services)
-        message = f"the name {spec.name!r} is taken by another application (its services: {running})"
-        hint = "choose another name with --name; or add --replace, which stops and removes those services"
-        raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
-
-
-def _paths_to_judge(state: State, spec: Spec) -> list[Mount]:
-    if not any(map(mentions_replication, spec.services)):
-        return []
-    from gary.core.commands.mounts.coverage import paths_to_judge
-
-    return paths_to_judge(state, spec)
-
-
-def _check_contents_included(mounts: Sequence[Mount], command: Command) -> None:
-    """Raise ``CommandError`` if a bind mount has content on the user's machine that the deploy does not include."""
-    for mount in mounts:
-        if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.has_flag("dry_run"):
-            message = f"invalid spec: missing the contents of the bind mount {shown_path(mount.beside)}"
-            raise CommandError(ErrorCode.BAD_REQUEST, message, "run 'gary deploy' again to upload the contents")
-
-
 def _differs(old: Spec, new: Spec) -> bool:
     """Whether ``new`` differs enough from ``old`` to need a new generation of the deployment.
 
@@ -770,16 +541,6 @@ def _hostnames(command: Command) -> dict[Slot, str]:
 def _has_completed(state: State, promise: Promise) -> bool:
     is_done = promise.reason_code is ReasonCode.COMPLETED and state.is_current(promise)
     return is_done or state.has_completed(promise.slot, promise.node)
-
-
-@contextlib.contextmanager
-def _refusing_bad_specs(added: str = "the restart label") -> Iterator[None]:
-    """Turn a ``SpecError`` into a ``CommandError``, for a spec that exceeds a size limit once ``added`` is added."""
-    try:
-        yield
-    except SpecError as error:
-        message = f"the spec is invalid after adding {added}: {error}"
-        raise CommandError(ErrorCode.BAD_REQUEST, message, "nothing was changed") from error
 
 
 def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec) -> Json:

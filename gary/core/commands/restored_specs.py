@@ -7,7 +7,7 @@ from dataclasses import replace
 from gary.core.commands.command import Command
 from gary.core.deployments.data.home_records import release
 from gary.core.deployments.data.restores import restore_of, unfinished
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.scheduling.cluster_view import ClusterView

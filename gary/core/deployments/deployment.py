@@ -25,8 +25,9 @@ from gary.core.deployments.data.data_gate import DataGate
 from gary.core.deployments.data.finding_publisher import FindingPublisher
 from gary.core.deployments.data.home_nodes import uses_data
 from gary.core.deployments.data.home_records import RetainedDataReport, inherit_homes
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy, raise_format, unable_to_read
 from gary.core.deployments.documents.state import Role, State

@@ -22,7 +22,7 @@ from gary.core.deployments.data.data_moves import (
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.move_records import DataMove, MoveReply, MoveResult, MoveStage
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.scheduling.suitability import refusal_to_receive

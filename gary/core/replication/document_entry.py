@@ -15,7 +15,7 @@ from gary.core.deployments.data.group_homes import (
     turn_on,
 )
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, stored_sources
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.failover.records import GroupEntry, Stage, Takeover
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of

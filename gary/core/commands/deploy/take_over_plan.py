@@ -15,7 +15,7 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.containers.take_over import anonymous_volumes, fixed_subnets, stop_order
 from gary.core.deployments.data.home_records import assign_first
 from gary.core.deployments.data.take_over_records import TakeOver
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
 from gary.errors import CommandError, ErrorCode

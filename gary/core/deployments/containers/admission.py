@@ -14,7 +14,7 @@ from gary.core.deployments.containers.reconciler import (
     Containers,
 )
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.node_interface import MemberNode

@@ -18,7 +18,7 @@ from gary.core.deployments.containers.dependencies import has_been_healthy, wait
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.containers.restart_backoff import RestartState, reset
 from gary.core.deployments.data.replicated_groups import group_with
-from gary.core.deployments.documents.document import REASON_LENGTH_MAX
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.next_evaluation import WakeUp

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from gary import formats
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.identity import NodeId, Slot, service_of

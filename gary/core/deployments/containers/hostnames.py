@@ -19,7 +19,7 @@ from gary.core.deployments.containers.container_names import compose_name, conta
 from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import works_with_data
 from gary.core.deployments.data.hostname_records import ASSUMED, HostnameRecord
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, State
 from gary.identity import NodeId, Slot
 from gary.network.base import default_host_name

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from gary import frozen_text, reasons
 from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartState, run_id, settles_at_s
-from gary.core.deployments.documents.document import REASON_LENGTH_MAX
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode

@@ -59,8 +59,9 @@ from gary.core.deployments.data.home_records import give_way, record_home
 from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, group_with
 from gary.core.deployments.data.restores import waiting_slots, while_restoring
 from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
-from gary.core.deployments.documents.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.duplicate_jobs import job_starts_elsewhere
 from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout

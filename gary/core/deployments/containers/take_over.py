@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.data.take_over_records import TakeOver
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.next_evaluation import WakeUp

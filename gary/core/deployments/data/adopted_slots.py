@@ -9,7 +9,7 @@ from __future__ import annotations
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.move_records import MoveResult
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Move, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.identity import NodeId, Slot

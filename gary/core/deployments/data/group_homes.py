@@ -12,7 +12,7 @@ from dataclasses import replace
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.replicated_groups import GroupSpec, is_released, turn_of
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.failover.records import GroupEntry

@@ -17,8 +17,8 @@ from gary.core.deployments.data.missing_mount_directories import mounts_new_dire
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.retained_records import report_retained
 from gary.core.deployments.data.volume_locations import Location, since_after
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Home, Move, Promise, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members

@@ -10,7 +10,7 @@ from gary.core.deployments.data.home_nodes import GUESSED_TURN
 from gary.core.deployments.data.hostname_records import ASSUMED
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.volume_locations import Location
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Home, Move, State
 from gary.identity import NodeId, index_of, service_of
 from gary.spec.hostnames import is_hostname

@@ -10,7 +10,7 @@ from collections.abc import Container
 from dataclasses import replace
 
 from gary import formats
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.identity import NodeId, Slot
 

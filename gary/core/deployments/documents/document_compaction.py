@@ -30,15 +30,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.documents.document import (
-    NOBODY,
-    Document,
-    Draft,
-    generation_in,
-    is_finished,
-    role_in,
-    rollback_targets_in,
-)
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import (
     BREAKS,
     IMMUTABLE,
@@ -53,6 +45,8 @@ from gary.core.deployments.documents.document_entries import (
     decode_number,
     merged,
 )
+from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.fact_values import NOBODY, generation_in, is_finished, role_in, rollback_targets_in
 from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records

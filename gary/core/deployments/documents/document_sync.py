@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from crdt import CorruptReplica, Exchange, ExchangeConfig, Outgoing
 from gary import formats
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import (
     changes_allowed,
     changes_until,
@@ -23,6 +23,7 @@ from gary.core.deployments.documents.document_compaction import (
 )
 from gary.core.deployments.documents.document_entries import MEMBERS, Fact
 from gary.core.deployments.documents.document_write_rules import permit_in
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.next_evaluation import WakeUp

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from gary import formats
 from gary import spec as specs
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members

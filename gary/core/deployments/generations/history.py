@@ -7,7 +7,7 @@ from typing import Final
 
 from gary import formats
 from gary import spec as specs
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
 from gary.core.deployments.scheduling.assignment import wanted_slots

@@ -26,7 +26,7 @@ from itertools import chain, islice
 from types import MappingProxyType
 
 from gary import formats
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_keys import address_keys

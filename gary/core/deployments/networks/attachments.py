@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from gary import formats
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.data.home_nodes import network_owner
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.addresses import Layout, networks_of

@@ -18,7 +18,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from gary import formats
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (

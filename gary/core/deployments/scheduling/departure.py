@@ -7,8 +7,8 @@ from collections.abc import Callable
 from gary import formats
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_compaction import has_replaced_values
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, proof_of_instance, proofs
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (

@@ -20,8 +20,8 @@ from functools import partial
 from gary import formats
 from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, places, uses_data
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from gary import frozen_text
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.assignment import is_wanted

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL, Containers
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
-from gary.core.deployments.documents.document import REASON_LENGTH_MAX
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp

@@ -26,7 +26,7 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, retried
 from gary.core.deployments.data.data_check import misplaced_data, missing_data
-from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_entries import MAPS, Fact, decode_number, encode_carried
 from gary.core.deployments.documents.document_write_rules import author_of, permit
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import proofs_of_instances
 from gary.core.deployments.documents.state import (
     DocumentMember,

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_compaction import (
     EPOCHS_AHEAD_MAX,
     GONE_MAX,
@@ -24,6 +23,7 @@ from gary.core.deployments.documents.document_compaction import (
 )
 from gary.core.deployments.documents.document_entries import MAPS, Fact, encode_carried
 from gary.core.deployments.documents.document_write_rules import permit_in
+from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, TerminalStatus
 from gary.core.deployments.scheduling.assignment import assignments
 from gary.identity import Generation, NodeId, rendezvous

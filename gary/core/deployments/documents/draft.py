@@ -1,0 +1,418 @@
+"""Encode the facts that one node may write to a deployment's document. ``document`` lists them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Container, Mapping, Sequence
+
+from gary import formats, roles
+from gary import spec as specs
+from gary.core.deployments.data import backup_records
+from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.data.data_findings import DataFinding, encode_findings
+from gary.core.deployments.data.drill_records import DrillRecord, encode_drill
+from gary.core.deployments.data.hostname_records import HostnameRecord
+from gary.core.deployments.data.lineage_records import Lineage, encode_lineage
+from gary.core.deployments.data.move_records import (
+    DataMove,
+    MoveReply,
+    encode_move,
+    encode_reply,
+)
+from gary.core.deployments.data.take_over_records import TakeOver, encode_take_over
+from gary.core.deployments.data.volume_locations import Location
+from gary.core.deployments.documents.document_entries import (
+    ADDRESSES,
+    ADOPTIONS,
+    BACKUPS,
+    BREAKABLE,
+    BREAKS,
+    CALLING,
+    CARRIED,
+    DRILLS,
+    ENDINGS,
+    EPOCH,
+    FINDINGS,
+    FORMATS,
+    GROUPS,
+    GUESTS,
+    HISTORY,
+    HOLDS,
+    HOMES,
+    HOSTNAMES,
+    LINEAGES,
+    MEMBERS,
+    META,
+    MOVES,
+    NUMBERS,
+    OPERATORS,
+    PROMISES,
+    RANGES,
+    RECEIVES,
+    REDEPLOYED,
+    RELEASES,
+    REMOVED,
+    RESTORES,
+    ROLLBACKS,
+    RUNS,
+    SEEDS,
+    SENDS,
+    SPECS,
+    SUBNETS,
+    TAKE_OVERS,
+    TRIALS,
+    VERDICTS,
+    VIRTUALS,
+    VOLUMES,
+    Fact,
+    Facts,
+    Place,
+    encode_carried,
+)
+from gary.core.deployments.documents.fact_values import (
+    ANONYMOUS_DATA,
+    DELETED_ENDPOINT,
+    EXPOSED,
+    NOBODY,
+    REASON_LENGTH_MAX,
+    RESERVED,
+    STOPPED,
+    generation_in,
+    is_finished,
+    is_nowhere,
+    pack,
+    role_in,
+    unpack,
+)
+from gary.core.deployments.documents.state import (
+    Grant,
+    Home,
+    Move,
+    Promise,
+    Role,
+    Rollback,
+    State,
+    TerminalStatus,
+    UpdateStatus,
+)
+from gary.core.deployments.generations.generation_numbers import encode_numbering
+from gary.core.deployments.generations.history_records import HistoryRecord, encode_history
+from gary.core.deployments.jobs.run_records import RunRecord, encode_runs
+from gary.core.deployments.networks.address_holds import AddressHold, encode_hold
+from gary.core.deployments.networks.address_keys import slot_at
+from gary.core.deployments.networks.addresses import (
+    RangeClaim,
+    SharedEndpoint,
+    SlotAddress,
+    SubnetClaim,
+    VirtualClaim,
+)
+from gary.core.deployments.networks.routing import encode_routing
+from gary.core.failover.records import GroupEntry, encode_entry
+from gary.identity import Generation, NodeId, Slot
+from gary.spec import Spec
+
+
+class Draft:
+    """A batch of writes that one node will commit to the document as a single change.
+
+    It only offers the writes that this node is allowed to make.
+    """
+
+    def __init__(self, node: NodeId, breaks: int = 0, state: State | None = None) -> None:
+        """Create an empty draft. ``breaks``: how often the node has invalidated its earlier promises.
+
+        That number is appended to the node's subnets, addresses and shared endpoints. Without it an invalidated value
+        could not be written again, because writing a register's current value changes nothing.
+        """
+        self._node = node
+        self._breaks = breaks
+        self._instance = state.effective.instance if state and state.effective else ""
+        self._is_redeployed = bool(state and (state.removed or state.located))
+        self._writes: dict[Place, bytes] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._writes)
+
+    @property
+    def writes(self) -> Mapping[Place, bytes]:
+        return self._writes
+
+    def begin(self, epoch: int) -> None:
+        """Record the epoch number as the first change of a newly compacted document."""
+        self._writes[META, EPOCH] = pack(epoch)
+
+    def raise_format(self, format: int) -> None:
+        """Record that all members can read format version ``format``, so the document may use it from now on."""
+        self._writes[FORMATS, self._node] = pack(format)
+
+    def invalidate_promises(self) -> None:
+        """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""
+        self._writes[BREAKS, self._node] = pack(self._breaks + 1)
+
+    def rewrite_own_facts(self, facts: Facts, slots: Container[Slot] = ()) -> None:
+        """Invalidate this node's earlier promises, and rewrite its membership, active promises and IP addresses.
+
+        Withdrawn promises are rewritten only for ``slots`` and for stopped slots.
+        """
+        self.invalidate_promises()
+        for place, fact in facts.items():
+            owner, _, slot = place[1].partition("/")
+            if owner != self._node or place in self._writes:
+                continue
+            if place[0] == ADDRESSES:
+                slot = slot.partition("/")[2]
+                if slot != slot_at(slot) and is_nowhere(place, fact):
+                    continue  # The address key of an old version of the service.
+            promise = (PROMISES, f"{owner}/{slot_at(slot)}")
+            promised = facts.get(promise) if place[0] in (ADDRESSES, PROMISES) else None
+            is_kept = promised is not None and (slot_at(slot) in slots or not is_finished(promise, promised))
+            endpoint = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
+            is_kept = is_kept or (endpoint is not None and endpoint.value != DELETED_ENDPOINT)
+            is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
+            if is_kept or is_member or place[0] == SUBNETS:
+                self._writes[place] = fact.value
+
+    def restore_own_facts(self, before: Facts, merged: Facts, removed: Container[str]) -> None:
+        """Write this node's promises and addresses again if a merge has replaced them by those of a removed instance.
+
+        A name that is deployed again gets a new document. A member that missed the removal brings the old one back,
+        whose entries win because they have more changes before them.
+        """
+
+        def is_of_removed(place: Place, facts: Facts) -> bool:
+            generation = generation_in(place, facts[place]) if place in facts else None
+            return generation is not None and generation.instance in removed
+
+        own = [place for place in before if place[0] in BREAKABLE and place[1].partition("/")[0] == self._node]
+        changed = [place for place in own if merged.get(place) != before[place] and not is_of_removed(place, before)]
+        if any(is_of_removed(place, merged) for place in changed):
+            self._writes.update({place: before[place].value for place in changed})
+
+    def carry(self, place: Place, fact: Fact) -> None:
+        """Copy a fact from an earlier epoch of the document into this one."""
+        self._writes[CARRIED, f"{self._node}/{place[0]}/{place[1]}"] = encode_carried(fact)
+
+    def deploy(self, generation: Generation, spec: Spec, format: int = formats.FIRST) -> None:
+        """Add a new generation with ``spec``. The document's ``format`` is raised if the spec needs a newer one."""
+        assert generation.author == self._node
+        self._writes[SPECS, str(generation)] = specs.encode(spec)
+        needed = specs.needed_format(spec)
+        if needed > format:
+            self.raise_format(needed)
+
+    def record_history(self, record: HistoryRecord) -> None:
+        assert record.generation.author == self._node
+        self._writes[HISTORY, f"{self._node}/{record.generation}"] = pack(encode_history(record))
+
+    def fix_numbers(self, instance: str, numbers: Mapping[Generation, int]) -> None:
+        self._writes[NUMBERS, f"{self._node}/{instance}"] = pack(encode_numbering(numbers))
+
+    def remove(self, instance: str, *, is_second_hand: bool = False) -> None:
+        """Mark an instance of the deployment as removed.
+
+        ``is_second_hand``: another node removed it, in a document that no longer exists.
+        """
+        self._writes[REMOVED, instance] = pack(not is_second_hand)
+
+    def stay(self, inviter: NodeId) -> None:
+        """Record that this node is a member of the deployment and stores its document."""
+        self._writes[MEMBERS, self._node] = pack([Role.MEMBER, inviter])
+
+    def leave(self) -> None:
+        self._writes[MEMBERS, self._node] = pack([Role.LEFT, self._node])
+        self.invalidate_promises()
+
+    def invite(self, node: NodeId) -> None:
+        self._writes[MEMBERS, node] = pack([Role.INVITED, self._node])
+
+    def invite_owner(self, node: NodeId) -> None:
+        """Invite a node that has data from an earlier deploy, so that it reports the slots (see ``State.unheard``)."""
+        self._writes[MEMBERS, node] = pack([Role.INVITED, node])
+
+    def forget(self, node: NodeId, *, is_unheard: bool = False) -> None:
+        """Remove a member that has been down too long. ``is_unheard``: slots still wait for its data."""
+        self._writes[MEMBERS, node] = pack([Role.FORGOTTEN, node if is_unheard else self._node])
+
+    def promise(self, promise: Promise) -> None:
+        assert promise.node == self._node
+        assert promise.claim.node == self._node
+        self._writes[PROMISES, f"{promise.node}/{promise.slot}"] = pack(
+            [
+                promise.claim.lamport,
+                str(promise.generation),
+                promise.boot_epoch,
+                promise.state,
+                promise.once_healthy,
+                promise.yielding,
+                list(promise.instead_of),
+                promise.reason[:REASON_LENGTH_MAX],
+                *([ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
+                *([RESERVED] if promise.is_reserved else ()),
+                *([STOPPED] if promise.is_stopped else ()),
+                *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
+                *(unpack(promise.further) if promise.further else ()),
+            ]
+        )
+
+    def settle(self, home: Home) -> None:
+        """Record that a slot's data is on this node.
+
+        A node that missed a removal returns with the old document, whose entry may win the merge. So the record also
+        gets a key that only this instance uses.
+        """
+        assert home.node == self._node
+        value = pack([home.turn, home.since, list(home.sources), home.host])
+        self._writes[HOMES, f"{home.node}/{home.slot}"] = value
+        if self._is_redeployed:
+            self._writes[REDEPLOYED, f"{home.node}/{self._instance}/{home.slot}"] = value
+
+    def record_hostname(self, record: HostnameRecord) -> None:
+        assert record.node == self._node
+        self._writes[HOSTNAMES, f"{record.node}/{record.slot}"] = pack([record.turn, record.name])
+
+    def record_findings(self, findings: Sequence[DataFinding]) -> None:
+        self._writes[FINDINGS, self._node] = pack(encode_findings(findings))
+
+    def locate(self, claim: Location) -> None:
+        key = hashlib.blake2b(pack([self._instance, claim.name, claim.index]), digest_size=8).hexdigest()
+        self._writes[VOLUMES, f"{self._node}/{key}"] = pack(
+            [claim.name, claim.index, claim.node, claim.since, claim.turn]
+        )
+
+    def move(self, move: Move) -> None:
+        self._writes[MOVES, f"{self._node}/{move.slot}"] = pack([move.turn, move.to])
+
+    def take_over(self, record: TakeOver) -> None:
+        assert record.node == self._node or not record.is_done
+        self._writes[TAKE_OVERS, self._node] = pack(encode_take_over(record))
+
+    def adopt(self, slot: Slot, *, has_volumes: bool) -> None:
+        self._writes[ADOPTIONS, f"{self._node}/{slot}"] = pack([has_volumes])
+
+    def report_group(self, entry: GroupEntry) -> None:
+        assert entry.record.home == self._node
+        self._writes[GROUPS, f"{self._node}/{entry.group}"] = pack(encode_entry(entry))
+
+    def record_backup(self, record: BackupRecord) -> None:
+        assert record.node == self._node
+        self._writes[BACKUPS, record.node] = pack(backup_records.encode_backup(record))
+
+    def record_drill(self, record: DrillRecord) -> None:
+        assert record.node == self._node
+        self._writes[DRILLS, f"{record.node}/{record.source}"] = pack(encode_drill(record))
+
+    def record_lineage(self, record: Lineage) -> None:
+        assert record.node == self._node
+        self._writes[LINEAGES, record.node] = pack(encode_lineage(record))
+
+    def record_restore(self, record: RestoreRecord) -> None:
+        assert record.node == self._node
+        self._writes[RESTORES, record.node] = pack(backup_records.encode_restore(record))
+
+    def send_data(self, move: DataMove) -> None:
+        """Record the stage of a move of data from this node."""
+        assert move.source == self._node
+        self._writes[SENDS, f"{move.source}/{move.slots[0]}"] = pack(encode_move(move))
+
+    def receive_data(self, move: DataMove, reply: MoveReply) -> None:
+        """Record this node's reply to a move. A move from another source does not overwrite it."""
+        assert move.target == reply.target == self._node
+        self._writes[RECEIVES, f"{reply.target}/{move.source}/{move.slots[0]}"] = pack(encode_reply(reply))
+
+    def end(self, status: TerminalStatus) -> None:
+        """Record that a slot's container on this node has exited permanently, or clear that record."""
+        assert status.node == self._node
+        reason = status.reason[:REASON_LENGTH_MAX]
+        self._writes[ENDINGS, f"{status.node}/{status.slot}"] = pack([status.turn, status.fingerprint, reason])
+
+    def record_runs(self, record: RunRecord) -> None:
+        assert record.node == self._node
+        self._writes[RUNS, f"{record.node}/{record.slot}"] = pack(encode_runs(record))
+
+    def hold_address(self, hold: AddressHold) -> None:
+        assert hold.node == self._node
+        self._writes[HOLDS, f"{hold.node}/{hold.address}"] = pack(encode_hold(hold))
+
+    def record_update_status(self, status: UpdateStatus) -> None:
+        """Record the status of a slot's update on this node."""
+        assert status.node == self._node
+        generations = map(str, (status.generation, status.replaces, status.before))
+        fields = [*generations, status.stage, status.reason[:REASON_LENGTH_MAX]]
+        self._writes[TRIALS, f"{status.node}/{status.slot}"] = pack(fields)
+
+    def roll_back(self, rollback: Rollback) -> None:
+        assert rollback.node == self._node
+        fields = [str(rollback.origin), str(rollback.before), rollback.reason[:REASON_LENGTH_MAX]]
+        self._writes[ROLLBACKS, f"{rollback.node}/{rollback.service}"] = pack(fields)
+
+    def claim_range(self, claim: RangeClaim) -> None:
+        assert claim.node == self._node
+        place = (RANGES, f"{claim.node}/{claim.network}")
+        self._writes[place] = pack([claim.turn, claim.since, str(claim.addresses)])
+
+    def claim_subnets(self, network: str, claims: Sequence[SubnetClaim]) -> None:
+        """Record all subnets that this node claims in ``network``. The first one contains its gateway."""
+        assert all((claim.node, claim.network) == (self._node, network) for claim in claims)
+        self._writes[SUBNETS, f"{self._node}/{network}"] = pack(
+            [[claim.lamport, claim.subnet, self._breaks] for claim in claims]
+        )
+
+    def claim_virtual(self, claim: VirtualClaim) -> None:
+        assert claim.node == self._node
+        self._writes[VIRTUALS, f"{claim.node}/{claim.network}/{claim.service}"] = pack([claim.since, claim.offset])
+
+    def give_address(self, given: SlotAddress) -> None:
+        assert given.node == self._node
+        self._writes[ADDRESSES, f"{given.node}/{given.network}/{given.slot}"] = pack([given.offset, self._breaks])
+
+    def connect(self, endpoint: SharedEndpoint) -> None:
+        """Record that a container on this node uses this shared network, or an application uses this secret."""
+        assert endpoint.node == self._node
+        fields = [endpoint.service, list(endpoint.aliases), endpoint.is_healthy, endpoint.has_virtual, self._breaks]
+        if endpoint.application:
+            fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
+        if endpoint.routing is not None:
+            fields += [endpoint.is_proxy, encode_routing(endpoint.routing)]
+        self._writes[GUESTS, f"{endpoint.node}/{endpoint.slot}"] = pack(fields)
+
+    def disconnect(self, slot: Slot) -> None:
+        """Record that ``slot`` on this node no longer uses this shared network or external secret."""
+        self._writes[GUESTS, f"{self._node}/{slot}"] = DELETED_ENDPOINT
+
+    def add_seed(self, seed: bytes) -> None:
+        self._writes[SEEDS, self._node] = pack(seed)
+
+    def record_failure(self, generation: Generation, slot: Slot) -> None:
+        """Record that ``slot`` has failed permanently on this node at ``generation``."""
+        self._writes[VERDICTS, f"{generation}/{self._node}/{slot}"] = pack(True)
+
+    def call(self, missing: NodeId) -> None:
+        """Record that this node is looking for replacements for the slots of the unreachable node ``missing``."""
+        self._writes[CALLING, missing or NOBODY] = pack(self._node)
+
+    def release(self, node: NodeId, slot: Slot) -> None:
+        self._writes[RELEASES, f"{node}/{slot}"] = pack(self._node)
+
+    def cancel_release(self, slot: Slot) -> None:
+        self._writes[RELEASES, f"{self._node}/{slot}"] = pack(False)
+
+    def grant(
+        self, instance: str, key: bytes, watchword: bytes, role: roles.Role = roles.Role.ADMIN, expires_s: int = 0
+    ) -> None:
+        """Give the operator with public key ``key`` a role for the instance. It verifies members with ``watchword``.
+
+        A limited grant begins like a revocation, which is all that Gary 0.14 reads of it.
+        """
+        is_limited = Grant(True, self._node, watchword, role, expires_s).is_limited
+        fields = (
+            [False, self._node, b"", [watchword, role.value, expires_s]]
+            if is_limited
+            else [True, self._node, watchword]
+        )
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack(fields)
+
+    def revoke(self, instance: str, key: bytes, role: roles.Role = roles.Role.ADMIN) -> None:
+        """``role`` is the one that the key had. What the key has written outlasts its access."""
+        former = [] if role is roles.Role.ADMIN else [role.value]
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack([False, self._node, b"", *former])
