@@ -30,9 +30,9 @@ from gary.core.commands.backup_choice import (
     reporting,
 )
 from gary.core.commands.command import Command, Json, deployment_name
-from gary.core.commands.deploy.deploy_specs import check_name_available
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import deploy, parse_spec, permitted
+from gary.core.commands.earlier_specs import check_name_available
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots

@@ -16,11 +16,11 @@ from gary.core.commands.deploy import deploy_replication, deploy_warnings
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
-from gary.core.commands.deploy.deploy_specs import (
+from gary.core.commands.deployment_lookup import held, still_to_deploy
+from gary.core.commands.earlier_specs import (
     refusing_bad_specs,
     with_carried_over,
 )
-from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.mount_planning import (
     _grouped,
     max_rooms,

@@ -11,11 +11,11 @@ from gary import formats
 from gary.core.commands import restored_specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import deploy_warnings
-from gary.core.commands.deploy.deploy_specs import (
+from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
+from gary.core.commands.earlier_specs import (
     check_name_available,
     with_carried_over,
 )
-from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.mounts.carry_over import (
     newly_read_data,

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gary.core.commands.command import Command
-from gary.core.commands.deploy.deploy_specs import VERSION_SIZE_BYTES
 from gary.core.commands.deployments import parse_spec, permitted
+from gary.core.commands.earlier_specs import VERSION_SIZE_BYTES
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed

@@ -16,9 +16,9 @@ from dataclasses import asdict, replace
 
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
 from gary.core.commands.command import Command, Json, failing_as
-from gary.core.commands.deploy.deploy_specs import check_name_available
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import parse_spec
+from gary.core.commands.earlier_specs import check_name_available
 from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes, services_with_anonymous_data
 from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
