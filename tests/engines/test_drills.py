@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from simulations.releases.archive import releases
 from tests.engines import test_backups
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host
@@ -127,8 +126,8 @@ def test_an_interrupted_drill_is_removed(hosts: Cluster, project: Path, end: str
 
 
 @pytest.mark.soak
-def test_a_drill_runs_while_the_other_hosts_have_the_last_release(hosts: Cluster, project: Path) -> None:
-    everyone = hosts.start_agents(3, release=released(releases()[-1]))
+def test_a_drill_runs_while_the_other_hosts_have_gary_0_16(hosts: Cluster, project: Path) -> None:
+    everyone = hosts.start_agents(3, release=released("0.16.0"))
     for host in everyone:
         host.engine.import_image(image_archive("sqlite3"), IMAGE)
     db = service(START, init=True, volumes=["data:/data"], healthcheck=check(*SQLITE, "select * from orders"))
@@ -141,4 +140,4 @@ def test_a_drill_runs_while_the_other_hosts_have_the_last_release(hosts: Cluster
     hosts.eventually(lambda: hosts.sees(holder, everyone), READY_WITHIN_S, "the upgraded host is back")
     done = holder.agent.run("drill", "shop", *COUNT)
     assert (done.exit_code, hosts.placed()) == (0, before), done.talk + done.output
-    assert ["1", "1"] in map(str.split, done.output.splitlines()), done.output
+    assert re.search(r"^1 +failed: its host runs Gary 0.16", done.output, re.MULTILINE), done.output
