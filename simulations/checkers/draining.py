@@ -65,6 +65,8 @@ class DrainedNodes(Checker):
                 self._drains[host.name] = _Drain(set(self._earlier), stateful)
         elif isinstance(effect, Persist) and host.name in self._drains:
             self._check(cluster, host, self._drains[host.name])
+        elif isinstance(effect, Persist) and isinstance(host.agent, Agent):
+            self._earlier.update(key for key, _, _ in _own_promises(host))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         if host.name in self._drains and not _must_drain(host):

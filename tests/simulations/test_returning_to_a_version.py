@@ -122,3 +122,8 @@ def test_a_service_that_a_rollback_brings_back_waits_for_its_dependency() -> Non
     cluster.run(4.0)
     assert "web/1" not in cluster.running()
     assert cluster.run_until(lambda: "web/1" in cluster.running(), 10.0)
+
+
+@pytest.mark.soak
+def test_the_checker_knows_a_promise_that_was_dropped_before_a_drain_and_sent_back_during_it() -> None:
+    assert replay("bad-day", 67243025, (), without=set()).findings == []
