@@ -173,6 +173,8 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
             yield f"a lost voter of {entry.slots[0]} has not been replaced or dropped"
         if record.all_voters <= there and (len(record.voters) > 1 or _lacks_voter(state, record, hosts)):
             yield f"the voters of {entry.slots[0]} are still changing"
+        if record.term.is_provisional and len(there) > 1 and record.home in there:
+            yield f"the term of {entry.slots[0]} is still provisional"
         if record.nodes <= there and _depends_on_zone(record, hosts):
             yield f"one zone has all copies or most voters of {entry.slots[0]}"
 

@@ -22,6 +22,7 @@ class Event(Enum):
     PREPARED = auto()
     ADOPTED = auto()
     RELEASED = auto()
+    STILL_USED = auto()
     UNKNOWN_DATA_KEPT = auto()
     DISCARDED = auto()
     STORE_DELETED = auto()
@@ -39,6 +40,7 @@ TRANSITIONS: Final[Mapping[Event, Mapping[Stage, Stage]]] = {
     # The stored stage is older than the store, and says nothing about it.
     Event.ADOPTED: dict.fromkeys(_ANY, Stage.READY),
     Event.RELEASED: dict.fromkeys(_IN_USE, Stage.RELEASED),
+    Event.STILL_USED: {Stage.RELEASED: Stage.NONE},
     # The node may have adopted the data while the store was busy with one of these two. It then stays in use.
     Event.UNKNOWN_DATA_KEPT: {Stage.NONE: Stage.RELEASED, Stage.READY: Stage.READY},
     Event.DISCARDED: {Stage.RELEASED: Stage.NONE, Stage.READY: Stage.READY},
@@ -109,6 +111,11 @@ def learn_end(saved: SavedGroup, record: Record) -> SavedGroup:
 
 def _ended(home: Voter) -> Voter:
     return step_down(revise(home, replace(home.record, is_ended=True)))
+
+
+def note_still_used(saved: SavedGroup) -> SavedGroup:
+    """A container has run on the released data, so that needs another snapshot, like unknown data."""
+    return _after(Event.STILL_USED, saved)
 
 
 def note_unknown_data_kept(saved: SavedGroup) -> SavedGroup:

@@ -225,6 +225,9 @@ class VolumeLocations:
                     stopped = sorted(name for name in self._sharing[service.name] if not self._services[name].replicas)
                     for other in (*self._together(slot), *(f"{name}/{index_of(slot)}" for name in stopped)):
                         found += self.used_by(other, self._services[service_of(other)])
+                if not known and not service.replicate:
+                    # Concurrent deploys may have spread the replicas of one volume. A slot without data joins one.
+                    found = [*{claim.name: claim for claim in reversed(found) if claim.node}.values()][::-1]
             self._needed[slot] = tuple(claim for claim in found if claim.node)
         return self._needed[slot]
 

@@ -61,13 +61,17 @@ class Holder:
         group, store, saved = self._group, self._group.store, self._group.saved
         if not group.is_durable:
             return  # A restarted agent could still be the home, and would need both.
-        if saved.is_fenced:
+        # One list of containers may lack one that runs. Discarding the data looks again, so the fence waits for that.
+        if saved.is_fenced and (not store.has_live_data or group.writes.error):
             self._lease.remove()
         is_unknown = store.has_live_data and group.has_stopped()
-        if saved.stage is Stage.RELEASED and store.contents is not None:
+        was_refused = DiscardLiveData in store.errors and not store.is_busy and not group.record.is_ended
+        if saved.stage is Stage.RELEASED and was_refused and group.is_running():
+            group.save(stages.note_still_used(saved))
+        elif saved.stage is Stage.RELEASED and store.contents is not None:
             store.change(DiscardLiveData(saved.store), lambda: group.save(stages.note_discarded(group.saved)))
         elif is_unknown and is_replicating(group.state, group.id) and not self._candidacy.is_founder():
-            # The agent has lost its record of this data, so the snapshot gets a term that no election uses.
+            # The agent has no record of these writes, so the snapshot gets a term that no election uses.
             term, reason = Term(0, group.here.node, 0, group.here.node), "data from before the agent's state was lost"
             group.take_snapshot(term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
 

@@ -24,6 +24,7 @@ STEPS = {
     stages.Event.PREPARED: lambda saved: stages.note_prepared(saved, ()),
     stages.Event.ADOPTED: lambda saved: _as_home(stages.adopt(saved, None)),
     stages.Event.RELEASED: stages.note_exported,
+    stages.Event.STILL_USED: stages.note_still_used,
     stages.Event.UNKNOWN_DATA_KEPT: stages.note_unknown_data_kept,
     stages.Event.DISCARDED: stages.note_discarded,
     stages.Event.STORE_DELETED: stages.delete_store,
