@@ -61,6 +61,11 @@ def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> byte
     return buffer.raw
 
 
+def ioctl(descriptor: int, request: int, buffer: bytearray) -> None:
+    """Like ``fcntl.ioctl``, which before Python 3.14 stops all other threads if ``buffer`` has over 1,024 bytes."""
+    _check_errno(_LIBC.ioctl(descriptor, ctypes.c_ulong(request), (ctypes.c_char * len(buffer)).from_buffer(buffer)))
+
+
 def malloc_trim() -> None:
     """Return the C heap's free pages to the kernel. Only glibc has this call; musl does it on ``free``."""
     if hasattr(_LIBC, "malloc_trim"):

@@ -6,7 +6,6 @@ They need Linux 5.7. The numbers of the requests are the same on amd64 and arm64
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import struct
 import uuid
@@ -15,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from gary.syscalls import ioctl
 
 _NONE, _IN, _OUT, _BOTH = range(4)
 _ROOT_INODE: Final = 256
@@ -215,7 +216,7 @@ def pieces(path: Path, first: tuple[int, int] = (0, 0), last: tuple[int, int] = 
 
 def rewrite(file: int, offset: int, size_bytes: int) -> None:
     """Have a part of an open file written to a new place. The kernel leaves out a part that has no neighbour."""
-    fcntl.ioctl(file, _request(_IN, 16, _DEFRAGMENT.size), _DEFRAGMENT.pack(offset, size_bytes, 0, 2**32 - 1))
+    ioctl(file, _request(_IN, 16, _DEFRAGMENT.size), bytearray(_DEFRAGMENT.pack(offset, size_bytes, 0, 2**32 - 1)))
 
 
 def path_of_inode(path: Path, inode: int) -> Path:
@@ -299,7 +300,7 @@ def _batches(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 
         while first <= last:
             ranges = (first[0], last[0], first[2], last[2], transaction, _LARGEST, first[1], last[1])
             _SEARCH.pack_into(buffer, 0, tree, *ranges, 2**32 - 1, _SEARCH_BYTES)
-            fcntl.ioctl(descriptor, _request(_BOTH, 17, _SEARCH.size), buffer)
+            ioctl(descriptor, _request(_BOTH, 17, _SEARCH.size), buffer)
             if not (count := _SEARCH.unpack_from(buffer)[9]):
                 return
             end, items = _SEARCH.size, []
@@ -315,7 +316,7 @@ def _batches(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 
 def _call(path: Path, direction: int, number: int, argument: bytes) -> bytearray:
     buffer = bytearray(argument)
     with _opened(path) as descriptor:
-        fcntl.ioctl(descriptor, _request(direction, number, len(buffer)), buffer)
+        ioctl(descriptor, _request(direction, number, len(buffer)), buffer)
     return buffer
 
 
