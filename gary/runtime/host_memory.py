@@ -1,0 +1,76 @@
+"""Read how much memory a Linux host has, and how much a cgroup uses. The page cache counts as free.
+
+In LXC or a container, ``/proc/meminfo`` describes the whole machine, so the limits of the cgroups above the agent apply
+too. The agent's own cgroup does not hold the containers, so its limit is ignored unless it is the visible root.
+
+All functions block, and raise ``OSError`` or ``ValueError`` if the kernel's files cannot be read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from gary.runtime.host import memory_bytes
+
+PROC = Path("/proc")
+CGROUPS = Path("/sys/fs/cgroup")
+_LIMIT_FILES = ("memory.max", "memory.limit_in_bytes")
+_NOT_CACHE = ("active_anon", "inactive_anon", "unevictable")
+"""The kernel keeps shared memory and tmpfs on the lists of anonymous pages."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostMemory:
+    """``cgroup``: the directory of the cgroup whose limit is ``total_bytes``; None if the machine is the limit.
+
+    ``free_swap_bytes`` is 0 under a cgroup's limit, where the machine's swap may not be usable.
+    """
+
+    total_bytes: int
+    available_bytes: int
+    cgroup: Path | None = None
+    free_swap_bytes: int = 0
+
+
+def host_memory(proc: Path = PROC, cgroups: Path = CGROUPS) -> HostMemory:
+    """Return the lower of the machine's memory and the limits above this process, with cgroup v1, v2 or neither."""
+    machine, available, swap = (
+        memory_bytes(proc / "meminfo", name) for name in ("MemTotal", "MemAvailable", "SwapFree")
+    )
+    limits = [(limit, cgroup) for limit, cgroup in _limits_above(proc, cgroups) if limit <= machine]
+    if not limits:
+        return HostMemory(machine, available, None, swap)
+    total, limiting = min(limits)
+    available = min(available, *(limit - used_bytes(cgroup) for limit, cgroup in limits))
+    return HostMemory(total, max(0, available), limiting)
+
+
+def memory_cgroup(process: Path, cgroups: Path = CGROUPS) -> Path | None:
+    """Return the directory of the cgroup of ``process``, such as ``/proc/1``; None if the kernel has no cgroups.
+
+    Without a memory controller, the directory has no ``memory.*`` files.
+    """
+    if not (process / "cgroup").exists():
+        return None
+    rows = (line.split(":", 2) for line in (process / "cgroup").read_text().splitlines())
+    paths = {controller: path for _, controllers, path in rows for controller in controllers.split(",")}
+    root, path = (cgroups / "memory", paths["memory"]) if "memory" in paths else (cgroups, paths.get("", "/"))
+    return root / path.lstrip("/")
+
+
+def used_bytes(cgroup: Path) -> int:
+    """Return the memory of ``cgroup`` and its descendants that the kernel cannot drop."""
+    stat = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
+    # In cgroup v1, only the names with the prefix include the descendants.
+    return sum(int(stat.get(f"total_{name}", stat.get(name, 0))) for name in _NOT_CACHE)
+
+
+def _limits_above(proc: Path, cgroups: Path) -> Iterator[tuple[int, Path]]:
+    own = memory_cgroup(proc / "self", cgroups)
+    above = [parent for parent in own.parents if parent.is_relative_to(cgroups)] if own else []
+    for cgroup in {*above, cgroups, cgroups / "memory"}:
+        for file in (cgroup / name for name in _LIMIT_FILES):
+            if file.exists() and (limit := file.read_text().strip()) != "max":
+                yield int(limit), cgroup
