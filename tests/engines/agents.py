@@ -72,6 +72,7 @@ class Agent:
         self.release = PRESENT
         self.detects_address = False
         self.has_default_bind = False
+        self.wrapper: Sequence[str] = ()
         self.directory = directory
         self.log = directory.with_name(f"{directory.name}.log")
 
@@ -117,7 +118,9 @@ class Agent:
         }
         command = ["agent", *(word for option in options.items() for word in option), *arguments]
         with self.log.open("ab") as log:
-            self._process = self._machine.spawn(release.command(*command), log, _other_clock(clock_ahead_s))
+            self._process = self._machine.spawn(
+                [*self.wrapper, *release.command(*command)], log, _other_clock(clock_ahead_s)
+            )
         deadline = time.monotonic() + START_TIMEOUT_S
         while not self.answers():
             if self._process.exit_code is not None or time.monotonic() > deadline:

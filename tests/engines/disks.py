@@ -66,6 +66,11 @@ class Disk:
         """Write out everything that is still in memory. Docker does not sync the images that it unpacks."""
         run(["sync", "--file-system", str(self._mounted())])
 
+    @property
+    def device(self) -> Path:
+        (device,) = self._devices()
+        return device
+
     def used_bytes(self) -> int:
         return shutil.disk_usage(self._mounted()).used
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from tests.engines import small_hosts
 from tests.engines.agents import CLI_TIMEOUT_S, PORT, Agent, AgentError
 from tests.engines.disks import Disk
 from tests.engines.dockers import DEFAULT, buildx
@@ -69,7 +70,9 @@ class Placed:
 class Host:
     """One host of the cluster: ``h1``, ``h2``, ..."""
 
-    def __init__(self, switch: Switch, directory: Path, cgroup: str, number: int, name: str = "") -> None:
+    def __init__(
+        self, switch: Switch, directory: Path, cgroup: str, number: int, name: str = "", *, is_small: bool = False
+    ) -> None:
         self.switch = switch
         self.number = number
         self.name = name or f"h{number}"
@@ -77,9 +80,11 @@ class Host:
         self.directory = directory / f"h{number}"
         self.cgroup = cgroup
         self.disk: Disk | None = None
-        self.machine = Machine(MACHINE_SETUP)
-        self.engine = Engine(self.machine, self.directory / "engine", cgroup)
+        self.limits = limits = small_hosts.Limits(f"{cgroup}/h{number}") if is_small else None
+        self.machine = Machine(MACHINE_SETUP + small_hosts.SETUP, limits.groups) if limits else Machine(MACHINE_SETUP)
+        self.engine = Engine(self.machine, self.directory / "engine", limits.name if limits else cgroup)
         self.agent = Agent(self.machine, self.engine, self.directory / "gary", number, self.name)
+        self.agent.wrapper = ("choom", f"--adjust={small_hosts.OOM_SCORE}", "--") if limits else ()
         self._link_is_up = True
         self._mounts: dict[Path, Path] = {}
 
@@ -189,6 +194,10 @@ class Host:
             if self.is_on:
                 self.machine.run(["umount", "--lazy", directory])
 
+    def throttled(self, speed: tuple[int, int] = small_hosts.SLOW_DISK) -> contextlib.AbstractContextManager[None]:
+        """Give a small host half a core and a disk of this ``speed``."""
+        return self.limits.throttled(self.disk.device, speed)
+
     def end_ingress_proxies(self) -> None:
         """Kill the IPv6 port proxies that outlive a killed agent.
 
@@ -249,10 +258,12 @@ def in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
 class Cluster:
     """Hosts connected to one switch. Each test decides which of the ``hosts`` run an agent."""
 
-    def __init__(self, directory: Path, size: int) -> None:
+    def __init__(self, directory: Path, size: int, *, is_small: bool = False) -> None:
         self._directory = directory
         self.switch = Switch()
-        self.hosts = [Host(self.switch, directory, directory.name, number) for number in range(1, size + 1)]
+        self.hosts = [
+            Host(self.switch, directory, directory.name, number, is_small=is_small) for number in range(1, size + 1)
+        ]
         self.replay = ""
         self.is_used = False
 
@@ -482,17 +493,19 @@ def _state(host: Host) -> str:
 
 
 @contextlib.contextmanager
-def cluster(size: int, *, has_disks: bool = False, is_socket_activated: bool = False) -> Iterator[Cluster]:
+def cluster(
+    size: int, *, has_disks: bool = False, is_socket_activated: bool = False, is_small: bool = False
+) -> Iterator[Cluster]:
     """Yield ``size`` hosts with engines, and remove them afterwards, even after an error.
 
     With ``has_disks``, each host has its own ``Disk``. Such a cluster cannot be ``reset``. ``Engine`` explains
-    ``is_socket_activated``.
+    ``is_socket_activated``. With ``is_small``, each host has a disk and ``Limits``.
     """
     with workspace() as directory:
-        hosts = Cluster(directory, size)
+        hosts = Cluster(directory, size, is_small=is_small)
         for host in hosts.hosts:
             host.engine.is_socket_activated = is_socket_activated
-        for host in hosts.hosts if has_disks else ():
+        for host in hosts.hosts if has_disks or is_small else ():
             host.disk = Disk(host.machine, host.directory)
             host.disk.format()
         try:

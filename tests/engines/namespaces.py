@@ -52,12 +52,12 @@ def run(command: Sequence[str], *, stdin: str = "", timeout_s: float = COMMAND_T
 class Machine:
     """The process, network and mount namespaces of one machine. Powering it off discards its mounts."""
 
-    def __init__(self, setup: str = "") -> None:
-        """``setup`` is a shell script that runs inside the machine at each start, to create mounts."""
+    def __init__(self, setup: str = "", cgroups: Sequence[Path] = ()) -> None:
+        """``setup`` is a shell script that creates mounts at each start. Commands and daemons run in ``cgroups``."""
         self._setup = f"set -e\nmount --make-rprivate /\n{setup}"
         self._holder: subprocess.Popen[bytes] | None = None
         self._first_pid = 0
-        self._launcher: Sequence[str] = ()
+        self._cgroups = list(cgroups)
 
     @property
     def is_on(self) -> bool:
@@ -108,16 +108,18 @@ class Machine:
         """Return the command line that runs ``command`` inside the machine."""
         assignments = ["env", *(f"{key}={value}" for key, value in environment.items())] if environment else []
         entering = ["nsenter", f"--target={self.first_pid}", "--net", "--mount", "--pid", "--"]
-        return [*self._launcher, *entering, *assignments, *command]
+        joining = "".join(f"echo $$ > {group}/cgroup.procs; " for group in self._cgroups)
+        launcher = ("sh", "-ec", f'{joining}exec "$@"', "-") if joining else ()
+        return [*launcher, *entering, *assignments, *command]
 
     @contextlib.contextmanager
     def starting_in(self, cgroup: Path) -> Iterator[None]:
         """Put the commands and daemons that start in this block into ``cgroup``."""
-        self._launcher = ("sh", "-ec", 'echo $$ > "$0/cgroup.procs"; exec "$@"', str(cgroup))
+        self._cgroups.append(cgroup)
         try:
             yield
         finally:
-            self._launcher = ()
+            self._cgroups.remove(cgroup)
 
     def run(self, command: Sequence[str], *, stdin: str = "", timeout_s: float = COMMAND_TIMEOUT_S) -> str:
         """Run a command inside the machine to completion. Raises ``CommandError``."""
