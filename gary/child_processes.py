@@ -29,6 +29,7 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Any, ClassVar, Final
 
+from gary.memory_protection import unprotected
 from gary.pinned_code import BOOTSTRAP, PinnedCode
 from gary.syscalls import memfd_create
 
@@ -43,15 +44,22 @@ _RESTART_INTERVAL_S: Final = 1.0
 
 
 async def start_module(
-    module: str, *arguments: object, wrapper: Sequence[str] = (), pass_fds: Sequence[int] = (), **options: Any
+    module: str,
+    *arguments: object,
+    wrapper: Sequence[str] = (),
+    pass_fds: Sequence[int] = (),
+    is_protected: bool = False,
+    **options: Any,
 ) -> asyncio.subprocess.Process:
     """Run ``module`` as ``python -m`` would, from the same code as this process, even if that has been replaced.
 
-    ``wrapper`` is a command that runs Python. The other options are those of ``Popen``. Raises ``OSError``.
+    ``wrapper`` is a command that runs Python. ``is_protected``: the process keeps the agent's OOM score.
+    The other options are those of ``Popen``. Raises ``OSError``.
     """
     with os.fdopen(memfd_create("code"), "wb") as code:
-        code.write(PinnedCode.current().serialize())
+        code.write(await asyncio.to_thread(lambda: PinnedCode.current().serialize()))
         code.seek(0)
+        wrapper = wrapper if is_protected else (*unprotected(), *wrapper)
         command = [*wrapper, _PYTHON, "-P", "-S", "-c", BOOTSTRAP, str(code.fileno()), module, *map(str, arguments)]
         return await asyncio.create_subprocess_exec(*command, pass_fds=[code.fileno(), *pass_fds], **options)
 
@@ -67,6 +75,7 @@ class ServerSupervisor(ABC):
     MODULE: ClassVar[str]
     SOCKET_COUNT: ClassVar[int]
     COUNTERS: ClassVar[Sequence[str]]
+    IS_PROTECTED: ClassVar[bool] = False
 
     def __init__(self) -> None:
         self._frame: bytes | None = None
@@ -162,9 +171,14 @@ class ServerSupervisor(ABC):
         with theirs:
             files = [theirs.fileno(), *self._files]
             arguments = (*self._arguments(), _build(), *files)
-            streams: dict[str, Any] = {"stdin": DEVNULL, "stdout": DEVNULL, "stderr": files[-1]}
+            options: dict[str, Any] = {"stdin": DEVNULL, "stdout": DEVNULL, "stderr": files[-1], "pass_fds": files}
             starter = await start_module(
-                self.MODULE, *arguments, wrapper=("setsid", "--fork"), pass_fds=files, cwd="/", **streams
+                self.MODULE,
+                *arguments,
+                wrapper=("setsid", "--fork"),
+                is_protected=self.IS_PROTECTED,
+                cwd="/",
+                **options,
             )
         await starter.wait()
         _, copies = await self._read_greeting()

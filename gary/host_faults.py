@@ -76,3 +76,24 @@ class HostFault(Enum):
 
     def __init__(self, code: int, condition: Condition, cause: str, fix: str) -> None:
         self.code, self.condition, self.cause, self.fix = code, condition, cause, fix
+
+
+class Overload(Enum):
+    """A resource that a host has recently run out of. Unlike a fault it moves nothing, because the load would follow.
+
+    ``code`` is sent in the list of the faults, where older nodes ignore it.
+    """
+
+    OUT_OF_MEMORY = (
+        64,
+        "the host is out of memory",
+        "find the largest containers with 'docker stats', and give them a mem_limit; or add memory",
+    )
+    DISK_SATURATED = (
+        65,
+        "the disk is saturated",
+        "find the busiest containers with 'docker stats', and slow them down; or use a faster disk",
+    )
+
+    def __init__(self, code: int, cause: str, fix: str) -> None:
+        self.code, self.cause, self.fix = code, cause, fix

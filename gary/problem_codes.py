@@ -13,6 +13,8 @@ class ProblemCode(StrEnum):
     ADDRESS_FAILING = "address_failing"
     ADDRESS_NOT_HELD = "address_not_held"
     NODE_NOT_RESPONDING = "node_not_responding"
+    OUT_OF_MEMORY = "out_of_memory"
+    DISK_SATURATED = "disk_saturated"
     REPLICA_FAILING = "replica_failing"
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
     REPLICA_UNPLACED = "replica_unplaced"
@@ -77,6 +79,9 @@ _KINDS: dict[str, ProblemKind] = {
     # Two servers can destroy the data. Without the labels of Compose, it is only a guess that both are servers.
     ProblemCode.SECOND_INSTANCE: ProblemKind(check="data", is_logged=True),
     ProblemCode.SECOND_INSTANCE_SUSPECTED: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
+    # These name the likely cause of other problems. The application may not have noticed them.
+    ProblemCode.OUT_OF_MEMORY: ProblemKind(degrades=False, is_warning=True),
+    ProblemCode.DISK_SATURATED: ProblemKind(degrades=False, is_warning=True),
     # It is only a guess that those files matter.
     ProblemCode.WRITES_OUTSIDE_MOUNTS: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
     # Clients are served, but the loss of a host would cost more than the file allows.

@@ -107,11 +107,11 @@ class Restic:
 
     async def create(self) -> None:
         if (directory := self._directory) is not None:
-            if paths.status(directory.parent) is None:
+            if await asyncio.to_thread(paths.status, directory.parent) is None:
                 raise DataError(f"cannot create the repository: the directory {directory.parent} does not exist")
-            if not paths.is_vacant(directory):
+            if not await asyncio.to_thread(paths.is_vacant, directory):
                 raise DataError(f"cannot create the repository: {directory} is not an empty directory")
-            paths.make_directory(directory, 0o700)
+            await asyncio.to_thread(paths.make_directory, directory, 0o700)
         await self._run("init", gives_up=True)
 
     async def save(
@@ -224,7 +224,7 @@ class Restic:
         with ExitStack() as opened:
             sandbox = self._sandbox(opened, binds)
             process = await asyncio.create_subprocess_exec(
-                *sandbox.command("restic", *self._options(), *arguments),
+                *await asyncio.to_thread(sandbox.command, "restic", *self._options(), *arguments),
                 stdin=asyncio.subprocess.DEVNULL if write is None else pipe,
                 stdout=pipe,
                 stderr=pipe,

@@ -88,6 +88,9 @@ class _SocketSupervisor(ServerSupervisor):
             return connect_to(f"{directory}/{CONTROL_NAME}")
 
     async def _listen(self) -> list[int]:
+        return await asyncio.to_thread(self._create_socket)
+
+    def _create_socket(self) -> list[int]:
         if self._path.is_dir():  # An engine creates the source of a bind mount if it is missing.
             self._path.rmdir()
         self._path.unlink(missing_ok=True)

@@ -201,6 +201,7 @@ class Advertising:
             host_epoch=self.host_epoch,
             is_drained=self.is_drained and not self.is_leaving,
             faults=self.conditions.faults,
+            overloads=self.conditions.overloads,
             unreachable=self.conditions.unreachable,
             paths=self.conditions.paths,
             has_drain_failed=self._has_drain_failed(),

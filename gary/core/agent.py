@@ -44,7 +44,7 @@ from gary.core.node_profile import Profile
 from gary.core.replication.store.history import kept_snapshots
 from gary.core.stored.stored_records import read_notices
 from gary.core.trust.state import TrustState
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import DeploymentId, NodeId
 from gary.operations import Caller
 from gary.runtime.base import Capacity, Container
@@ -275,6 +275,11 @@ class Agent:
         """Handle a new result of the driver's check ``source``. An empty ``error`` means that it passes again."""
         self.here.clock.now = now
         self.here.conditions.report(fault, error, source)
+        return self._finish()
+
+    def overload_seen(self, overload: Overload, now: float) -> list[Effect]:
+        self.here.clock.now = now
+        self.here.conditions.report_overload(overload)
         return self._finish()
 
     def subnets_changed(self, subnets: tuple[str, ...], now: float) -> list[Effect]:

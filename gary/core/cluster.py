@@ -18,7 +18,7 @@ from gary.core.host.host_policy import Access
 from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template
 from gossip import Layered, RoundTrip, Status, Swim
@@ -49,7 +49,7 @@ class Cluster:
 
     ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival. ``revision`` grows
     with every change other than of free capacity, so that results derived from ``view`` can be cached.
-    ``faults`` and ``unreachable``: see ``ClusterView``.
+    ``faults``, ``overloads`` and ``unreachable``: see ``ClusterView``.
     """
 
     def __init__(
@@ -66,6 +66,7 @@ class Cluster:
         self.alive[node] = boot_epoch
         self.revision = 0
         self.faults: Mapping[NodeId, tuple[HostFault, ...]] = {}
+        self.overloads: Mapping[NodeId, tuple[Overload, ...]] = {}
         self.unreachable: Mapping[NodeId, tuple[NodeId, ...]] = {}
         self.paths: Mapping[NodeId, PathReport] = {}
         self.left: frozenset[NodeId] = frozenset()
@@ -185,6 +186,7 @@ class Cluster:
         paths = NO_REPORT if report is None else report.paths
         if paths != self.paths.get(node, NO_REPORT):
             self.paths = {each: found for each, found in {**self.paths, node: paths}.items() if found != NO_REPORT}
+        self._update_overloads(node, () if report is None else report.overloads)
         faults, unreachable = ((), ()) if report is None else (report.faults, report.unreachable)
         if (faults, unreachable) != (self.faults.get(node, ()), self.unreachable.get(node, ())):
             self.revision += 1
@@ -192,6 +194,13 @@ class Cluster:
                 self._log_faults(node, faults, report.errors if isinstance(report, Conditions) else {})
             self.faults = {each: found for each, found in {**self.faults, node: faults}.items() if found}
             self.unreachable = {each: found for each, found in {**self.unreachable, node: unreachable}.items() if found}
+
+    def _update_overloads(self, node: NodeId, overloads: tuple[Overload, ...]) -> None:
+        if overloads != (before := self.overloads.get(node, ())):
+            self.revision += 1
+            self.overloads = {each: found for each, found in {**self.overloads, node: overloads}.items() if found}
+            for new in (each for each in overloads if each not in before):
+                self._log_event("condition", f"node {self.display_name(node)}: {new.cause}; on that host, {new.fix}")
 
     def _log_faults(self, node: NodeId, faults: Sequence[HostFault], errors: Mapping[HostFault, str]) -> None:
         name, before = self.display_name(node), self.faults.get(node, ())
@@ -433,6 +442,7 @@ class Cluster:
             host_epoch=self.host_epoch,
             drained=frozenset(filter(self.is_drained, draining)),
             faults=self.faults,
+            overloads=self.overloads,
             unreachable=self.unreachable,
             cannot_hold=self._cannot_hold,
             zones=self.zones,

@@ -17,7 +17,7 @@ from gary.core.host.path_reports import NO_REPORT, PathReport, decode_report, en
 from gary.core.host.resources import AvailableResources
 from gary.core.messaging.messages import decode_resources, encode_resources
 from gary.core.trust.keys import is_key
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import DeploymentId, NodeId
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
@@ -58,6 +58,7 @@ class Profile:
     - ``faults``, ``unreachable``, ``paths``: see ``Conditions``. Sent since Gary 0.15.
     - ``has_drain_failed``: ``gary drain`` has ended, and replicas still wait to move away. Sent since Gary 0.17.
     - ``drills``: those of the node's deployments that are drills, whose loss is no problem. Sent since Gary 0.17.
+    - ``overloads``: what the host has recently run out of. Sent since Gary 0.17.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
@@ -84,6 +85,7 @@ class Profile:
     paths: PathReport = NO_REPORT
     has_drain_failed: bool = False
     drills: tuple[DeploymentId, ...] = ()
+    overloads: tuple[Overload, ...] = ()
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -115,7 +117,7 @@ def encode_profile(profile: Profile) -> bytes:
         profile.tunnel_port,
         profile.host_epoch,
         profile.is_drained,
-        [fault.code for fault in profile.faults],
+        [fault.code for fault in profile.faults] + [overload.code for overload in profile.overloads],
         list(map(bytes.fromhex, profile.unreachable[:UNREACHABLE_MAX])),
         encode_report(profile.paths),
         profile.has_drain_failed,
@@ -179,6 +181,7 @@ def decode_profile(body: bytes) -> Profile | None:
             decode_report(paths),
             has_drain_failed is True,
             tuple(map(bytes.hex, drills)),
+            tuple(overload for overload in Overload if overload.code in faults),
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

@@ -182,7 +182,8 @@ class BackupJobs:
 
     @_in_job
     async def restore_content(self, job: _Job, restic: Restic, request: RestoreContent) -> None:
-        (directory := job.directory / "content").mkdir()
+        directory = job.directory / "content"
+        await asyncio.to_thread(directory.mkdir)
         await restic.restore(request.snapshot, directory, _CONTENT)
         await asyncio.to_thread(adopt_contents, self._store, request.access.deployment, request.contents, directory)
 
@@ -233,7 +234,7 @@ class BackupJobs:
             raise DataError(f"cannot use the repository: {reason}")
         await check_copying()
         for directory in (self._root, job.directory, job.directory / "work"):
-            directory.mkdir(0o700, exist_ok=True)
+            await asyncio.to_thread(directory.mkdir, 0o700, exist_ok=True)
         return Restic(access.repository, job.directory / "work", job.repository)
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:

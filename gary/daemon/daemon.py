@@ -68,14 +68,17 @@ from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handlers import IoHandlers
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging, print_startup_error
+from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.mounts import Files
 from gary.daemon.network_requirements import wait_until_installed
 from gary.daemon.networks import HostNetworks
+from gary.daemon.overload_watch import OverloadWatch
+from gary.daemon.own_memory import OwnMemory
 from gary.daemon.resources import HostResources
 from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
 from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
 from gary.host_and_port import split_address
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
 from gary.network.host_addresses import lan_subnets, watch_subnets
@@ -95,7 +98,6 @@ from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
 from gary.runtime.other_writers import SharedRuntime
 from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
-from gary.syscalls import malloc_trim
 from gossip import (
     PROFILES,
     CancelTimer,
@@ -167,6 +169,8 @@ class Daemon:
         self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
+        self._stalls = LoopStalls()
+        self._overloads = OverloadWatch(self._report_overload)
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
@@ -265,6 +269,7 @@ class Daemon:
         )
         self._register_metrics()
         _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
+        self._own_memory = OwnMemory()
         self._agent.clock(time.time() - self._loop.time())
         effects = self._agent.start(self._loop.time())
         self._restore_events(self._agent)
@@ -474,6 +479,8 @@ class Daemon:
         agent = self._agent
         assert agent is not None
         self._metrics.add_counters("agent", lambda: {**agent.counters, "inputs_overflowed": self._inputs.overflows})
+        self._metrics.add_counters("loop", lambda: self._stalls.counters)
+        self._metrics.add_gauges("loop", lambda: self._stalls.gauges)
         self._metrics.add_counters("gossip", agent.swim.counters)
         self._metrics.add_counters("transport", self._transport.counters)
         self._metrics.add_gauges("node", agent.gauges)
@@ -554,7 +561,7 @@ class Daemon:
                 self._agent.reader_lags(reply.command)
 
     def _timer(self, timer: Timer) -> None:
-        del self._timers[timer.token]
+        self._stalls.note_timer(self._timers.pop(timer.token).when(), self._loop.time())
         assert self._agent is not None
         self._perform(self._agent.timer(timer, self._loop.time()))
 
@@ -579,7 +586,7 @@ class Daemon:
             reason = ""
             if writes:
                 try:
-                    with if_overdue(WRITE_S_MAX, self._report_hung_write):
+                    with if_overdue(WRITE_S_MAX, self._report_hung_write), self._overloads.timing_write():
                         await self._loop.run_in_executor(self._disk, self._storage.write, writes)
                 except StorageFailed as error:
                     reason = str(error)
@@ -664,7 +671,7 @@ class Daemon:
     # Checking the host
 
     async def _do_periodic_work(self) -> None:
-        """Check the host, and give back what a burst of work has freed. glibc would keep megabytes of it forever."""
+        """Check the host, and trim the agent's memory."""
         watches = [
             HostWatch(
                 runtime,
@@ -672,18 +679,23 @@ class Daemon:
                 self._engine_down[name].is_set,
                 self._spawn,
                 partial(self._report_fault, f"watch:{name}"),
+                timing_write=self._overloads.timing_write,
             )
             for name, runtime in self._runtimes.items()
             if isinstance(runtime, CheckedRuntime)
         ]
         while True:
+            self._spawn(self._overloads.check_memory())
             await asyncio.sleep(TRIM_INTERVAL_S)
-            malloc_trim()
+            self._own_memory.trim()
             for watch in watches:
                 watch.check()
 
     def _report_fault(self, source: str, fault: HostFault, error: str) -> None:
         self._enqueue(lambda agent, now: agent.host_checked(fault, error, source, now))
+
+    def _report_overload(self, overload: Overload) -> None:
+        self._enqueue(lambda agent, now: agent.overload_seen(overload, now))
 
     def _report_hung_write(self) -> None:
         self._enqueue(lambda agent, now: agent.write_hangs(f"a write has not finished in {WRITE_S_MAX:g} s", now))

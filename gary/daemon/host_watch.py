@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -61,6 +61,7 @@ class HostWatch:
         report: Callable[[HostFault, str], None],
         *,
         ping_s_max: float = PING_S_MAX,
+        timing_write: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> None:
         self._runtime = runtime
         self._stores_dir = stores_dir
@@ -68,6 +69,7 @@ class HostWatch:
         self._spawn = spawn
         self._report = report
         self._ping_s_max = ping_s_max
+        self._timing_write = timing_write
         self._errors: dict[HostFault, str] = {}
         self._is_pinging = self._is_writing = False
         self._rounds = 0
@@ -108,7 +110,8 @@ class HostWatch:
         result.set_running_or_notify_cancel()
         # A thread of a pool would keep the agent from exiting while the disk hangs.
         threading.Thread(target=lambda: result.set_result(_first_write_error(directories)), daemon=True).start()
-        with if_overdue(WRITE_S_MAX, partial(found, f"a write has not finished in {WRITE_S_MAX:g} s")):
+        hangs = partial(found, f"a write has not finished in {WRITE_S_MAX:g} s")
+        with if_overdue(WRITE_S_MAX, hangs), self._timing_write():
             found(await asyncio.wrap_future(result))
         self._is_writing = False
 

@@ -73,7 +73,7 @@ class ContentCache:
         self._arriving += subjects
         try:
             async with self._engine_lock if loads else self._store_lock:
-                self._store.root.mkdir(0o700, exist_ok=True)
+                await asyncio.to_thread(self._store.root.mkdir, 0o700, exist_ok=True)
             yield
         finally:
             self._arriving -= subjects
@@ -88,7 +88,7 @@ class ContentCache:
             sizes = (self._store.size_bytes(deployment, digest) for digest in self._store.digests(deployment, content))
             return Presence(is_stored=is_complete, stored_bytes=sum(sizes))
 
-        return await asyncio.to_thread(look) if self._store.directory(deployment).exists() else Presence()
+        return await asyncio.to_thread(lambda: look() if self._store.directory(deployment).exists() else Presence())
 
     async def admit(self, request: IssueTicket, credentials: Credentials) -> Ticket | None:
         deployment, contents = request.deployment, request.contents
@@ -161,8 +161,8 @@ class ContentCache:
             return
         await self._sweep_store(())
         if not self.worker.runs:
-            wanted = self._wanted()
-            stored = {content for deployment in self._store.deployments() for content in wanted.get(deployment) or ()}
+            deployments, wanted = await asyncio.to_thread(self._store.deployments), self._wanted()
+            stored = {content for deployment in deployments for content in wanted.get(deployment) or ()}
             if redundant := {content for content in stored if await self._is_redundant(content)}:
                 await self._sweep_store(redundant)
         async with self._engine_lock:
@@ -184,8 +184,7 @@ class ContentCache:
             if self.worker.runs:
                 checked(await (await self.worker.send(Sweep(wanted))))
                 return
-            # Deleting gigabytes is slow, so use a thread, but only if the store has any deployment.
-            if stored := self._store.deployments():
+            if stored := await asyncio.to_thread(self._store.deployments):
                 await asyncio.to_thread(self._store.keep_deployments, wanted)
             for deployment in stored:
                 if (contents := wanted.get(deployment)) is not None:

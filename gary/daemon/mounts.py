@@ -149,17 +149,17 @@ class Files:
         """
         runtime = self._runtimes[name]
         if isinstance(runtime, PathRuntime) and name not in self._sees_files:
-            self.places.disk.mkdir(0o700, exist_ok=True)
+            await asyncio.to_thread(self.places.disk.mkdir, 0o700, exist_ok=True)
             marker = self.places.disk / f".{os.urandom(8).hex()}"
-            marker.touch(0o600)
+            await asyncio.to_thread(marker.touch, 0o600)
             try:
                 self._sees_files[name] = await runtime.sees(str(marker))
             finally:
-                marker.unlink()
+                await asyncio.to_thread(marker.unlink)
         return self._sees_files.get(name, True)
 
     async def _remove_unused(self) -> None:
-        if not self.places.in_use() or not (deployments := self._host.deployments()):
+        if not self.places.in_use() or not (deployments := await asyncio.to_thread(self._host.deployments)):
             return
         present = [
             container.labels for runtime in self._runtimes.values() for container in await runtime.containers(None)

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from gary.data.errors import DataError
+from gary.memory_protection import unprotected
 from gary.printable import printable
 
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -86,7 +87,7 @@ class Sandbox:
         Raises ``DataError`` if a program is missing.
         """
         bwrap = find_program("bwrap")
-        return [*_loader(bwrap), bwrap, *self._isolation(), *self._mounts(), "--", *arguments]
+        return [*unprotected(), *_loader(bwrap), bwrap, *self._isolation(), *self._mounts(), "--", *arguments]
 
     @property
     def options(self) -> dict[str, Any]:
@@ -102,7 +103,7 @@ class Sandbox:
         If the caller is cancelled, the program has ended before this returns.
         """
         pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
-        command = self.command(*arguments)
+        command = await asyncio.to_thread(self.command, *arguments)
         process = await asyncio.create_subprocess_exec(
             *command, stdin=nothing, stdout=pipe, stderr=pipe, **self.options
         )

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gary.memory_protection import unprotected
 from gary.runtime.base import unread_reason
 from gary.runtime.errors import PortTaken, StartRefused
 from gary.runtime.linux_processes import MARKER
@@ -59,13 +60,13 @@ class Program:
         trapped = sorted({*_TRAPPED, stop_signal} - {signal.SIGKILL, signal.SIGSTOP})
         script = _SUPERVISE.format(signals=" ".join(str(int(number)) for number in trapped))
         leader = [SHELL, "-c", script, "gary", str(exit_file), self.directory]
-        return [*leader, *self.as_user, *self.argv], {**self.environment, MARKER: container_id}
+        return [*leader, *unprotected(), *self.as_user, *self.argv], {**self.environment, MARKER: container_id}
 
     def check(self, test: tuple[str, ...], container_id: str) -> tuple[list[str], dict[str, str]]:
         """Return the arguments and environment of a health check, which runs with the program's user and directory."""
         argv = (SHELL, "-c", *test[1:2]) if test[0] == "CMD-SHELL" else test[1:]
         leader = [SHELL, "-c", _CHECK, "gary", self.directory]
-        return [*leader, *self.as_user, *argv], {**self.environment, MARKER: container_id}
+        return [*leader, *unprotected(), *self.as_user, *argv], {**self.environment, MARKER: container_id}
 
 
 def program_of(service: Service) -> Program:

@@ -71,11 +71,12 @@ def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: 
     Clusters share the cores, so faults of the same load run together. A host that boots would delay a short gap's end.
     Faults that saturate the cores run last, on a cluster of their own, because two at once would double that load.
     """
-    alone = [each for each in plan if clusters > 1 and FAULTS[each[0]].load is Load.SATURATING]
-    shared = [each for each in plan if each not in alone]
+    small = [each for each in plan if FAULTS[each[0]].needs_small_hosts]
+    alone = [each for each in plan if clusters > 1 and FAULTS[each[0]].load is Load.SATURATING and each not in small]
+    shared = [each for each in plan if each not in alone + small]
     remaining = iter(shared if clusters == 1 else sorted(shared, key=lambda each: FAULTS[each[0]].load))
     output.mkdir(parents=True, exist_ok=True)
-    recordings: list[list[Recording]] = [[] for _ in range(clusters + 1)]
+    recordings: list[list[Recording]] = [[] for _ in range(clusters + 2)]
     numbers = iter(range(1, len(plan) + 1))
 
     def run_cluster(faults: Iterator[tuple[str, str]], index: int) -> None:
@@ -91,6 +92,7 @@ def _record(plan: Sequence[tuple[str, str]], options: runner.Options, clusters: 
 
     in_parallel(partial(run_cluster, remaining), range(clusters))
     run_cluster(iter(alone), clusters)
+    run_cluster(iter(small), clusters + 1)
     return [recording for own in recordings for recording in own]
 
 

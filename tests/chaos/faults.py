@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from tests.chaos.application import NAME
 from tests.chaos.events import EVENTS, pairs
 from tests.chaos.judge import NETWORK_LIMIT_S
+from tests.chaos.overloads import OVERLOADS
 from tests.chaos.recording import ADDRESS
 from tests.chaos.scene import HOLD_S, Check, Fault, Load, Scene
 from tests.chaos.systems import Swarm
@@ -229,6 +230,7 @@ FAULTS = {
     "move": Fault(_move, ("db", "cache"), hold_s=0),
     "busy": Fault(_busy, ("other",), hold_s=0, load=Load.SATURATING),
     **EVENTS,
+    **OVERLOADS,
 }
 FAULTS |= pairs(FAULTS["power-loss"])
 

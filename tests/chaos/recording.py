@@ -25,6 +25,7 @@ class Rule(enum.StrEnum):
     """A demand that only some faults make."""
 
     LIKE_CONTROL = "like-control"
+    SAME_OUTAGE = "same-outage"
     SAME_DATABASE = "same-database"
     NO_FAILED_REQUEST = "no-failed-request"
     NO_DEATH = "no-death"

@@ -70,7 +70,8 @@ def run(
     floating, done = "" if options.uses_each_host else FLOATING, 0
     for first in plan:
         recording = Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
-        with cluster(options.hosts, has_disks=True, is_socket_activated=True) as hosts:
+        is_small = FAULTS[first[0]].needs_small_hosts
+        with cluster(options.hosts, has_disks=True, is_socket_activated=True, is_small=is_small) as hosts:
             system = Swarm(hosts) if options.is_swarm else Gary(hosts, release, floating, options.apps)
             runner = _Runner(system, recording, options)
             with closing(runner.steps(first, plan)) as steps:

@@ -74,3 +74,4 @@ class Fault:
     is_stateless: bool = False
     destroys_data: bool = False
     hits_peer: bool = False
+    needs_small_hosts: bool = False

@@ -18,6 +18,7 @@ import (
 	"net/http/httputil"
 	"os"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -36,6 +37,21 @@ func main() {
 		http.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.Write(page) })
 	case "files":
 		http.Handle("/", serve(files{}))
+	case "allocate": // Takes this many MiB, about 50 a second, and keeps them.
+		count, _ := strconv.Atoi(os.Args[2])
+		for ; count > 0; count-- {
+			flags := syscall.MAP_PRIVATE | syscall.MAP_ANON
+			block, err := syscall.Mmap(-1, 0, 1<<20, syscall.PROT_READ|syscall.PROT_WRITE, flags)
+			if err != nil {
+				log.Fatal(err)
+			}
+			for at := 0; at < len(block); at += 4096 {
+				block[at] = 1
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+		time.Sleep(time.Hour)
+		return
 	case "connect":
 		if _, err := net.DialTimeout("tcp", os.Args[2], timeout); err != nil {
 			log.Fatal(err)

@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import signal
 import subprocess
 import time
@@ -23,6 +24,7 @@ START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 20.0
 SHUTDOWN_TIMEOUT_S = 90.0
 CLI_TIMEOUT_S = 120.0
+STALL_S_MAX = 5.0
 
 
 class AgentError(Exception):
@@ -210,6 +212,11 @@ class Agent:
     def events(self) -> list[Any]:
         """Return the agent's recent events, oldest first."""
         return [json.loads(line) for line in self.read("/v1/events").splitlines() if line.strip()]
+
+    def long_stalls_s(self) -> list[float]:
+        """Return the logged stalls of the agent's loop that are long enough for peers to declare it dead."""
+        stalls_ms = re.findall(rb'"stalled_ms": (\d+)', self.log.read_bytes()) if self.log.exists() else ()
+        return [stall_s for each in stalls_ms if (stall_s := int(each) / 1000) > STALL_S_MAX]
 
     def log_tail(self, lines: int) -> str:
         if not self.log.exists():

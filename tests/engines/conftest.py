@@ -51,5 +51,7 @@ def hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]
     directory = os.environ.get(KEEP_LOGS)
     if directory and request.node.stash.get(_failed, False):
         engines.keep_logs(Path(directory) / request.node.name)
+    stalls_s = {host.name: found for host in engines.hosts if (found := host.agent.long_stalls_s())}
     engines.reset()
     engines.is_used = False
+    assert not stalls_s, f"the loops of agents stood still for these seconds: {stalls_s}"

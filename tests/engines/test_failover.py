@@ -98,7 +98,7 @@ def restart_agent(app: Bank) -> None:
 
 def stop_agent(app: Bank) -> None:
     with failing_over(app, "stopped agent") as home:
-        home.agent.kill()  # The holders would wait longer for an agent that has announced a restart.
+        home.agent.kill()
     assert home.running(), "only the fence keeps the old home from serving"
     home.agent.start()
 

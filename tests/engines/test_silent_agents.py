@@ -32,9 +32,11 @@ def test_the_only_replica_stays_a_target_after_its_node_is_declared_dead(hosts: 
             process.freeze()
             try:
                 hosts.eventually(is_dead, 30.0, "the paused node is declared dead")
-                hosts.always(is_dead, 3.0, "it stays dead")
+                hosts.always(is_dead, 5.0, "it stays dead")
             finally:
                 process.send(signal.SIGCONT)
             hosts.eventually(lambda: not is_dead(), 30.0, "it returns")
     assert [error for _, error in results if error] == []
     assert [node["problems"] for node in server.agent.ask("/v1/nodes")["nodes"]] == [[], []]
+    assert server.agent.long_stalls_s()
+    server.agent.log.write_text("")  # Otherwise the stall would fail the test.

@@ -41,6 +41,8 @@ def _has_no_section(row: Answer) -> bool:
     return row.get("code") in (
         ProblemCode.REPLICAS_NOT_SPREAD,
         ProblemCode.DEPENDS_ON_ZONE,
+        ProblemCode.OUT_OF_MEMORY,
+        ProblemCode.DISK_SATURATED,
         ProblemCode.SECOND_INSTANCE_SUSPECTED,
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from gary.core.clock import Clock
 from gary.core.host.path_reports import NO_REPORT, PathReport
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import NodeId
 from gossip.backoff import Backoff
 
@@ -22,6 +22,8 @@ HOLD = Backoff(10.0, 160.0)
 """The hold time doubles with each return."""
 LASTING_S = 5.0
 """A replica moves only after its host's fault has been known for this long."""
+OVERLOAD_S = 60.0
+"""How long an overload stays published after its last sign."""
 MOVES_AT_ONCE = 10
 MOVE_INTERVAL_S = 0.5
 
@@ -59,6 +61,7 @@ class Conditions:
     def __init__(self, clock: Clock, changed: Callable[[], None]) -> None:
         self.errors: dict[HostFault, str] = {}
         self.faults: tuple[HostFault, ...] = ()
+        self.overloads: tuple[Overload, ...] = ()
         self.unreachable: tuple[NodeId, ...] = ()
         self.answering: frozenset[NodeId] = frozenset()
         self.unwatched: frozenset[NodeId] = frozenset()
@@ -67,6 +70,7 @@ class Conditions:
         self.paths = NO_REPORT
         self._changed = changed
         self._histories: dict[HostFault, _History] = {}
+        self._overload_timers: dict[Overload, int] = {}
 
     def report(self, fault: HostFault, error: str, source: str = "") -> None:
         """Record that the check ``source`` has found ``fault``, or with an empty ``error`` that it has not."""
@@ -97,9 +101,19 @@ class Conditions:
 
     def _publish(self) -> None:
         faults = tuple(each for each in HostFault if each in self.errors)
-        if faults != self.faults:
-            self.faults = faults
+        overloads = tuple(each for each in Overload if each in self._overload_timers)
+        if (faults, overloads) != (self.faults, self.overloads):
+            self.faults, self.overloads = faults, overloads
             self._changed()
+
+    def report_overload(self, overload: Overload) -> None:
+        def end(now: float) -> None:
+            del self._overload_timers[overload]
+            self._publish()
+
+        self._clock.forget(self._overload_timers.get(overload, 0))
+        self._overload_timers[overload] = self._clock.after(OVERLOAD_S, end)
+        self._publish()
 
     def report_paths(self, paths: PathReport) -> None:
         if paths != self.paths:

@@ -6,16 +6,20 @@ import math
 from collections.abc import Iterator, Sequence
 
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import host_problems
+from gary.core.deployments.health.problems import host_problems, last_overload, of_overloads
+from gary.core.host.conditions import OVERLOAD_S
 from gary.core.notifications.io_requests import DiskSpace
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import Alert, Kind, Subject
 from gary.core.trust.hold_texts import HOLD_EFFECT
 from gary.host_faults import HostFault
 from gary.identity import NodeId
+from gary.problem_codes import ProblemCode
 
 LOST_S = 12.0
 FAULT_S = 30.0
+SATURATED_S = OVERLOAD_S + FAULT_S
+"""A single slow write, as during the pull of an image, is not worth a message."""
 UNSEEN_S = 60.0
 """How long an agent that has just started waits for its first news of a peer."""
 PLANNED_S = 600.0
@@ -52,24 +56,26 @@ def is_offline(here: NotifyingNode) -> bool:
 
 def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
     """Yield the alerts that every node can see. A host under maintenance has none."""
-    cluster, gone = here.cluster, gone_nodes(here)
+    cluster, gone, view = here.cluster, gone_nodes(here), here.cluster.view(State())
     for node in cluster.away():
         if node not in gone and (cluster.knows(node) or not is_offline(here)):
             detail = (
                 "Other hosts take over what they can. Check its power, its network and its agent. If it is lost, "
                 "give a new host its name, and add that with 'gary setup'."
             )
+            title = f"{cluster.display_name(node)} is down"
+            if overload := last_overload(node, view):
+                title = f"{cluster.display_name(node)} is not responding{overload}"
+                detail = "Other hosts take over what they can. If it does not recover by itself, reboot it."
             patience_s = math.inf if is_under_maintenance(here, node) else patience_for(here, node)
-            yield Alert(
-                Subject(Kind.LOST, "", node),
-                f"{here.cluster.display_name(node)} is down",
-                detail,
-                "Run: gary nodes",
-                patience_s,
-            )
+            yield Alert(Subject(Kind.LOST, "", node), title, detail, "Run: gary nodes", patience_s)
     if not is_offline(here):
         yield from _of_lost_deployments(here)
-    view = cluster.view(State())
+    for problem in (each for node in sorted(view.overloads) for each in of_overloads(node, view, cluster.display_name)):
+        subject, title = Subject(Kind.FAULT, "", problem.node, problem.code), f"{problem.title}: {problem.cause}"
+        patience_s = FAULT_S if problem.code == ProblemCode.OUT_OF_MEMORY else SATURATED_S
+        patience_s = math.inf if is_under_maintenance(here, problem.node) else patience_s
+        yield Alert(subject, title, f"{problem.fix.capitalize()}.", "Run: gary stats", patience_s)
     for node in sorted({*view.faults, *view.unreachable}):
         name = cluster.display_name(node)
         for problem in host_problems(node, view, cluster.display_name):

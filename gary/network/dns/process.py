@@ -17,6 +17,7 @@ import sys
 from collections.abc import Generator
 from time import monotonic
 
+from gary.memory_protection import lock_memory
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive, within
 from gary.network.dns.resolver import Names
 from gary.network.dns.server import COUNTERS, Server
@@ -104,6 +105,7 @@ def main(namespace: str, identity: str, build: str, agent: str, *files: str) -> 
         name.write(PROCESS_NAME.encode())
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # Each forwarded query needs a socket.
+    lock_memory()  # The agent has the same rights, and reports the error.
     _Process(namespace, int(identity), build, [*map(int, files)]).run(socket.socket(fileno=int(agent)))
 
 

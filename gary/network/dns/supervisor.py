@@ -45,6 +45,7 @@ class DnsSupervisor(ServerSupervisor):
 
     TITLE = "the DNS server (gary-dns)"
     MODULE = "gary.network.dns.process"
+    IS_PROTECTED = True
     SOCKET_COUNT = 3
     COUNTERS = COUNTERS
 

@@ -82,6 +82,17 @@ def of_paths(node: NodeId, view: ClusterView, names: Naming, is_needed: Callable
             yield Problem(node, ProblemCode.UNREACHABLE, f"container traffic does not reach {names(peer)}", fix)
 
 
+def of_overloads(node: NodeId, view: ClusterView, names: Naming) -> Iterator[Problem]:
+    for each in view.overloads.get(node, ()) if node in view.alive else ():
+        yield Problem(node, each.name.lower(), each.cause, f"there, {each.fix}", f"{names(node)} is overloaded")
+
+
+def last_overload(node: NodeId, view: ClusterView) -> str:
+    """Return what to add to the news that ``node`` is not responding. It is empty unless the node was overloaded."""
+    causes = " and ".join(each.cause for each in view.overloads.get(node, ()))
+    return causes and f"; its last report was that {causes}"
+
+
 def host_problems(node: NodeId, view: ClusterView, names: Naming) -> list[Problem]:
     """Return what is wrong with a live host, whether or not a deployment depends on it."""
     if node not in view.alive:
@@ -110,6 +121,7 @@ def problems(
     assignments = current_assignments(state, view).values()
     found = (
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
+        *(each for node in sorted(view.overloads) if state.runs_on(node) for each in of_overloads(node, view, names)),
         *_of_ports(state, view, paths),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
@@ -188,13 +200,14 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
     for node, own in work.items():
         yield from (of_fault(node, fault) for fault in view.faults.get(node, ()) if matters(node, fault))
         if node in suspects and own.services:
-            yield _not_responding(node)
+            yield _not_responding(node, view)
     for node in sorted(node for node in view.unreachable if node in view.alive):
         yield from of_paths(node, view, names, partial(connects, node))
 
 
-def _not_responding(node: NodeId) -> Problem:
-    return Problem(node, ProblemCode.NODE_NOT_RESPONDING, "the node is not responding", _CHECK_HOST)
+def _not_responding(node: NodeId, view: ClusterView) -> Problem:
+    cause = f"the node is not responding{last_overload(node, view)}"
+    return Problem(node, ProblemCode.NODE_NOT_RESPONDING, cause, _CHECK_HOST)
 
 
 def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport]) -> Iterator[Problem]:
@@ -297,7 +310,7 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
     if holder is None:
         # If the replica waits for a host that is down, that host is the cause, and is named once for all its replicas.
         awaited = sorted(assignment.places) if assignment.held else assignment.lost
-        down = [_not_responding(node) for node in awaited if node not in view.alive]
+        down = [_not_responding(node, view) for node in awaited if node not in view.alive]
         unplaced = Problem("", ProblemCode.REPLICA_UNPLACED, f"{slot} has no node", _see_status(state), item=slot)
         yield from down or [unplaced]
     elif holder.is_slow_to_start:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import NodeId
 from gary.spec import Service
 
@@ -45,6 +45,7 @@ class ClusterView:
     - ``node_names``: the names of the nodes that run slots, if a hostname in the deployment uses a template.
     - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
     - ``faults``: what each node, up or down, last reported to be wrong with its host. Only nodes with a fault appear.
+    - ``overloads``: the same for what a host has run out of.
     - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
     - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
     """
@@ -63,6 +64,7 @@ class ClusterView:
     drained: frozenset[NodeId] = frozenset()
     vote_only: frozenset[NodeId] = frozenset()
     faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
+    overloads: Mapping[NodeId, tuple[Overload, ...]] = field(default_factory=dict)
     unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
     cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
     answering: frozenset[NodeId] = frozenset()

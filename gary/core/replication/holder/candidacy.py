@@ -235,8 +235,15 @@ class Candidacy:
             if responsible in here.cluster.alive or not group.is_due(here.cluster.missing_since(responsible) + WAIT_S):
                 return False
         last, heard_at = group.reports.get(record.home, (None, 0.0))
-        is_up = record.home in here.cluster.alive or record.home in here.cluster.awaited
-        if last is not None and last.is_restarting and is_up and not group.is_due(heard_at + RESTART_S):
+        is_restarting = last is not None and last.is_restarting and record.home in here.cluster.alive
+        if is_restarting and not group.is_due(heard_at + RESTART_S):
+            return False
+        # Only the agent is down. Its services have acknowledged writes since, which it will copy when it is back.
+        if (
+            record.home in here.cluster.awaited
+            and not record.successor
+            and group.home_intent is not Intent.HAS_RESIGNED
+        ):
             return False
         return group.wait.is_over_for(here.node, record, group.is_due)
 

@@ -1,0 +1,76 @@
+"""Events in which a container outside Gary exhausts the memory or the disk of small hosts."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+
+from tests.chaos.application import IMAGE, NAME
+from tests.chaos.judge import HOST_LIMIT_S
+from tests.chaos.recording import Rule
+from tests.chaos.scene import Fault, Load, Scene
+from tests.engines.hosts import Host, in_parallel
+from tests.engines.small_hosts import OOM_SCORE
+
+OVERLOAD_S = 30.0
+_WORKERS = f"for i in $(seq 30); do while :; do {NAME} allocate 35; sleep 3; done & sleep 0.3; done; wait"
+"""Each worker is larger than the application's processes, and smaller than the agent."""
+_LEAK = f"while :; do {NAME} allocate 2000; done"
+_WRITE = "while :; do dd if=/dev/zero of=/data/bulk bs=1M count=1000; done"
+_RULES = (Rule.SAME_DATABASE, Rule.NO_DEATH, Rule.LIKE_CONTROL)
+
+
+def _overload(scene: Scene, hosts: Sequence[Host], script: str, code: str) -> None:
+    def start(host: Host) -> str:
+        host.limits.shift_oom_scores()
+        options = ("--detach", "--network=none", "--volume=/data", f"--oom-score-adj={OOM_SCORE}")
+        return host.docker("run", *options, IMAGE, "sh", "-c", script).strip()
+
+    scene.hit(*hosts)
+    problems, before = scene.step.problems, {host: (host.limits.oom_kills(), host.running()) for host in hosts}
+    loads = dict(zip(hosts, in_parallel(start, hosts), strict=True))
+    with ExitStack() as limits:
+        for host in scene.system.hosts:
+            limits.enter_context(host.throttled())
+        time.sleep(OVERLOAD_S)
+    kills = {host: host.limits.oom_kills() for host in hosts}
+    in_parallel(lambda host: host.engine.ask("DELETE", f"/containers/{loads[host]}?force=1&v=1"), hosts)
+    for host, (earlier, containers) in before.items():
+        names = {each.id: each.slot for each in containers if each.slot != "job/1"} | {"system": "a daemon"}
+        problems += [f"{name} on {host} was killed" for id, name in names.items() if kills[host].get(id) != earlier[id]]
+        problems += [f"the agent of {host} stalled for {each:g} s" for each in host.agent.long_stalls_s()]
+        if code == "out_of_memory" and not kills[host].get(loads[host]):
+            problems.append(f"the memory of {host} did not run out")
+
+
+def _event(script: str, code: str, *rules: Rule, is_everywhere: bool) -> Fault:
+    @contextmanager
+    def inject(scene: Scene) -> Iterator[None]:
+        _overload(scene, scene.system.hosts if is_everywhere else [scene.host], script, code)
+        yield
+        rows = scene.system.status(scene.peer)["other_problems"]
+        if (scene.host.name, code) not in {(row["node_name"], row["code"]) for row in rows}:
+            scene.step.problems.append(f"status does not report {code} on {scene.host}")
+
+    return Fault(
+        inject,
+        ("db",) if is_everywhere else ("db", "other"),
+        limit_s=OVERLOAD_S + HOST_LIMIT_S,
+        hold_s=10.0,
+        rules=(*_RULES, *rules),
+        load=Load.SATURATING,
+        has_control=True,
+        needs_small_hosts=True,
+    )
+
+
+OVERLOADS = {
+    name + "-everywhere" * is_everywhere: _event(*arguments, is_everywhere=is_everywhere)
+    for name, arguments in {
+        "many-workers": (_WORKERS, "out_of_memory", Rule.SAME_OUTAGE),
+        "memory-leak": (_LEAK, "out_of_memory", Rule.SAME_OUTAGE),
+        "large-write": (_WRITE, "disk_saturated"),
+    }.items()
+    for is_everywhere in (False, True)
+}

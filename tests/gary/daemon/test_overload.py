@@ -1,0 +1,67 @@
+"""The agent notices an overload, and protects itself but not its children."""
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+
+from gary.daemon import overload_watch
+from gary.daemon.loop_stalls import LoopStalls
+from gary.daemon.overload_watch import OverloadWatch, sample_memory
+from gary.host_faults import Overload
+
+CHILDREN = """
+import asyncio, subprocess
+from pathlib import Path
+from gary.child_processes import start_module
+from gary.daemon.own_memory import OwnMemory
+from gary.runtime.process_commands import program_of
+from gary.spec import Service
+
+async def start(**options):
+    await (await start_module("unused", wrapper=("sh", "-c", " ".join(show)), **options)).wait()
+
+OwnMemory(), OwnMemory()
+show = ("cat", "/proc/self/oom_score_adj")
+asyncio.run(start(is_protected=True))
+asyncio.run(start())
+program = program_of(Service("web", command=show))
+subprocess.run(program.supervised("id", Path("/dev/null"), 15)[0])
+subprocess.run(program.check(("CMD", *show), "id")[0])
+"""
+
+
+def test_only_a_protected_child_inherits_the_agents_oom_score():
+    command = ["choom", "--adjust=1000", "--", sys.executable, "-c", CHILDREN]
+    assert subprocess.check_output(command, text=True).split() == ["500", "1000", "1000", "1000"]
+
+
+def test_a_stall_counts_once_for_all_timers_that_it_delays():
+    stalls = LoopStalls()
+    for due_at, now in ((1.0, 1.2), (2.0, 9.0), (3.0, 9.001), (10.0, 11.5)):
+        stalls.note_timer(due_at, now)
+    assert stalls.counters | stalls.gauges == {"stalls": 2, "stalled_ms": 8500, "longest_stall_ms": 7000}
+
+
+@pytest.mark.parametrize(
+    ("available_kb", "kills", "reclaims", "is_exhausted"),
+    [(500, 1, 1, True), (10, 0, 0, True), (500, 1, 0, False), (500, 0, 9, False)],
+    ids=("a kill", "thrashing", "a container's own limit", "a full page cache"),
+)
+def test_the_host_is_out_of_memory_only_if_its_own_memory_ran_out(
+    tmp_path, available_kb, kills, reclaims, is_exhausted
+):
+    def sample(available_kb, kills, reclaims):
+        (tmp_path / "meminfo").write_text(f"MemTotal: 1000 kB\nMemAvailable: {available_kb} kB\nSwapFree: 0 kB\n")
+        (tmp_path / "vmstat").write_text(f"allocstall_normal 4\nallocstall_movable {reclaims}\noom_kill {kills}\n")
+        return sample_memory(tmp_path, tmp_path)
+
+    assert sample(available_kb, kills, reclaims).is_exhausted_since(sample(500, 0, 0)) == is_exhausted
+
+
+async def test_a_slow_write_is_reported_before_it_ends(monkeypatch):
+    monkeypatch.setattr(overload_watch, "SLOW_WRITE_S", 0.01)
+    seen = asyncio.Queue()
+    with OverloadWatch(seen.put_nowait).timing_write():
+        assert await asyncio.wait_for(seen.get(), 30) is Overload.DISK_SATURATED

@@ -1,0 +1,57 @@
+"""A crashed agent moves nothing if it restarts in time, and an overloaded host is named as such."""
+
+import pytest
+
+from gary.host_faults import Overload
+from tests.simulations.support import app, cluster_of, first_of, settled
+from tests.simulations.test_gaps import containers, serving_for_a_while
+from tests.simulations.test_notifications import Phone
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("down_s", first_of(29.0, 5.0, 14.0, 16.0, 18.0, 23.0))
+def test_a_database_keeps_its_container_if_its_crashed_agent_restarts_within_agent_wait_s(down_s):
+    world, home = serving_for_a_while()
+    cluster, before = world.cluster, containers(world.cluster)
+    cluster.kill(home, with_host=False)
+    cluster.run(down_s)
+    cluster.start(home)
+    assert cluster.run_until(lambda: containers(cluster) == before, 3.0)
+    cluster.run(30.0)
+    assert (containers(cluster), world.safely.violations) == (before, [])
+
+
+def test_a_holder_takes_over_from_an_agent_that_stays_down():
+    world, home = serving_for_a_while()
+    world.cluster.kill(home, with_host=False)
+    assert world.cluster.run_until(lambda: world.serving() not in ([], [home]), 40.0)
+
+
+def overload(cluster, kind):
+    cluster.act(cluster.hosts[2], lambda agent, now: agent.overload_seen(kind, now))
+    cluster.run(3.0)
+
+
+def test_a_host_that_is_out_of_memory_is_reported_until_it_recovers_and_nothing_moves():
+    phone = Phone(cluster := settled(cluster_of(3, 1), spec := app(3)))
+    before = containers(cluster)
+
+    def status():
+        found = cluster.answer(cluster.hosts[0], "status", {"app": spec.name})
+        return found["state"], [(row["node_name"], row["code"]) for row in found["other_problems"]]
+
+    overload(cluster, Overload.OUT_OF_MEMORY)
+    assert status() == ("whole", [("n2", "out_of_memory")])
+    title = "n2 is overloaded: the host is out of memory"
+    assert phone.during(180.0) == [title, f"Resolved: {title}"]
+    assert (status(), containers(cluster)) == (("whole", []), before)
+
+
+def test_one_slow_write_sends_no_message_unless_the_host_then_stops_answering():
+    phone = Phone(cluster := cluster_of(3, 1))
+    overload(cluster, Overload.DISK_SATURATED)
+    assert phone.during(120.0) == []
+    overload(cluster, Overload.DISK_SATURATED)
+    cluster.pause(cluster.hosts[2])
+    assert phone.during(60.0) == ["n2 is not responding; its last report was that the disk is saturated"]
