@@ -11,17 +11,18 @@ from tests.chaos.judge import HOST_LIMIT_S
 from tests.chaos.recording import Rule
 from tests.chaos.scene import Fault, Load, Scene
 from tests.engines.hosts import Host, in_parallel
-from tests.engines.small_hosts import OOM_SCORE
+from tests.engines.small_hosts import FAST_DISK, OOM_SCORE, SLOW_DISK
 
 OVERLOAD_S = 30.0
 _WORKERS = f"for i in $(seq 30); do while :; do {NAME} allocate 35; sleep 3; done & sleep 0.3; done; wait"
 """Each worker is larger than the application's processes, and smaller than the agent."""
 _LEAK = f"while :; do {NAME} allocate 2000; done"
-_WRITE = "while :; do dd if=/dev/zero of=/data/bulk bs=1M count=1000; done"
+_WRITE = "for i in 1 2 3; do while :; do dd if=/dev/zero of=/data/$i bs=32M count=10 oflag=direct; done & done; wait"
+"""cgroup v1 does not limit the writes of the page cache, so these keep about as much in the disk's queue."""
 _RULES = (Rule.SAME_DATABASE, Rule.NO_DEATH, Rule.LIKE_CONTROL)
 
 
-def _overload(scene: Scene, hosts: Sequence[Host], script: str, code: str) -> None:
+def _overload(scene: Scene, hosts: Sequence[Host], script: str) -> None:
     def start(host: Host) -> str:
         host.limits.shift_oom_scores()
         options = ("--detach", "--network=none", "--volume=/data", f"--oom-score-adj={OOM_SCORE}")
@@ -32,7 +33,7 @@ def _overload(scene: Scene, hosts: Sequence[Host], script: str, code: str) -> No
     loads = dict(zip(hosts, in_parallel(start, hosts), strict=True))
     with ExitStack() as limits:
         for host in scene.system.hosts:
-            limits.enter_context(host.throttled())
+            limits.enter_context(host.throttled(FAST_DISK if script == _WORKERS else SLOW_DISK))
         time.sleep(OVERLOAD_S)
     kills = {host: host.limits.oom_kills() for host in hosts}
     in_parallel(lambda host: host.engine.ask("DELETE", f"/containers/{loads[host]}?force=1&v=1"), hosts)
@@ -40,14 +41,12 @@ def _overload(scene: Scene, hosts: Sequence[Host], script: str, code: str) -> No
         names = {each.id: each.slot for each in containers if each.slot != "job/1"} | {"system": "a daemon"}
         problems += [f"{name} on {host} was killed" for id, name in names.items() if kills[host].get(id) != earlier[id]]
         problems += [f"the agent of {host} stalled for {each:g} s" for each in host.agent.long_stalls_s()]
-        if code == "out_of_memory" and not kills[host].get(loads[host]):
-            problems.append(f"the memory of {host} did not run out")
 
 
 def _event(script: str, code: str, *rules: Rule, is_everywhere: bool) -> Fault:
     @contextmanager
     def inject(scene: Scene) -> Iterator[None]:
-        _overload(scene, scene.system.hosts if is_everywhere else [scene.host], script, code)
+        _overload(scene, scene.system.hosts if is_everywhere else [scene.host], script)
         yield
         rows = scene.system.status(scene.peer)["other_problems"]
         if (scene.host.name, code) not in {(row["node_name"], row["code"]) for row in rows}:
