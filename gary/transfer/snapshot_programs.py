@@ -1,6 +1,6 @@
 """Run ``btrfs send`` and ``zstd`` for a snapshot. The functions raise ``TransferFailed``, ``DataError`` or ``OSError``.
 
-A stream is a sequence of chunks, in which an empty one stands for each second without data.
+``gary.transfer.shared_stream`` says what a stream is.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import time
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -25,15 +25,13 @@ from gary.data.store_directory import copy_for_sending, reading_alone
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import SMALL_BYTES_MAX, SnapshotOffer
 from gary.transfer.protocol import CHUNK_BYTES
+from gary.transfer.shared_stream import HEARTBEAT_S, NOTHING, SharedStream, Stream
 
-HEARTBEAT_S: Final = 1.0
+_WINDOW_BYTES: Final = 2 * SMALL_BYTES_MAX
 _KEEP_S: Final = 2.0
 """How long a small stream waits for the other holders. They all learn of a snapshot at the same moment."""
 _OUTPUT_BYTES_MAX: Final = 2000
 _CHROOT_NOTICE: Final = b"Chroot to /snapshots/incoming"
-_NOTHING: Final = memoryview(b"")
-
-Stream = Generator[memoryview, None, None]
 
 
 class Program:
@@ -66,64 +64,54 @@ class Program:
             self._output = (self._output + chunk)[:_OUTPUT_BYTES_MAX]
 
 
-@dataclass(slots=True)
-class _Small:
-    """``chunks`` is None until the stream ``is_made``, and stays so if that has failed."""
-
-    is_made: threading.Event = field(default_factory=threading.Event)
-    chunks: list[memoryview] | None = None
-    expires_at: float = float("inf")
-
-
 class Streams:
-    """Makes the streams of this host's snapshots.
-
-    A small increment is made once for all holders, in memory and at the disk's speed. It therefore has the snapshot to
-    itself for only a moment, and saves the commit that ``copy_for_sending`` costs.
-    """
+    """Makes the streams of this host's snapshots. Holders share an increment, so that the disk reads it only once."""
 
     def __init__(self) -> None:
-        self._small: dict[object, _Small] = {}
+        self._shared: dict[object, SharedStream] = {}
 
     def of(self, offer: SnapshotOffer, *, has_holes: bool) -> Stream:
-        if offer.is_small and offer.parent is not None:
-            key, own = (btrfs.subvolume(offer.path), btrfs.subvolume(offer.parent), has_holes), _Small()
-            if (small := self._small.setdefault(key, own)) is own:
-                yield from _make(small, offer, has_holes=has_holes)
-            while not small.is_made.wait(HEARTBEAT_S):
-                yield _NOTHING
-            if small.chunks is not None:
-                yield from small.chunks
-                return
+        make = partial(_stream, offer, has_holes=has_holes)
+        if offer.parent is None:
+            yield from make()
+        else:
+            key = btrfs.subvolume(offer.path), btrfs.subvolume(offer.parent), has_holes
+            yield from self._shared.setdefault(key, SharedStream(make, _WINDOW_BYTES)).read()
+
+    def expire(self, now: float) -> None:
+        for key in [key for key, shared in self._shared.copy().items() if now > shared.unused_since + _KEEP_S]:
+            del self._shared[key]
+
+
+def _stream(offer: SnapshotOffer, *, has_holes: bool) -> Stream:
+    if offer.is_small and (chunks := (yield from _in_memory(offer, has_holes=has_holes))):
+        yield from chunks
+    else:
         with copy_for_sending(offer.path) as path:
             yield from _compressed(path, offer.parent, has_holes=has_holes)
 
-    def expire(self, now: float) -> None:
-        for key in [key for key, small in self._small.copy().items() if now > small.expires_at]:
-            del self._small[key]
 
+def _in_memory(offer: SnapshotOffer, *, has_holes: bool) -> Generator[memoryview, None, list[memoryview]]:
+    """Yield empty chunks, and return the stream. Return none if the snapshot has another reader, or is too large.
 
-def _make(small: _Small, offer: SnapshotOffer, *, has_holes: bool) -> Stream:
-    """Yield only empty chunks. It gives up if the snapshot has another reader, or is larger than expected."""
+    This runs at the disk's speed. It therefore has the snapshot to itself for only a moment, and saves the commit that
+    ``copy_for_sending`` costs.
+    """
     chunks, size_bytes = list[memoryview](), 0
-    try:
-        with ExitStack() as stack:
-            try:
-                stack.enter_context(reading_alone(offer.path))
-            except BlockingIOError:
-                return
-            yielded_at = time.monotonic()
-            for chunk in stack.enter_context(closing(_compressed(offer.path, offer.parent, has_holes=has_holes))):
-                chunks += [chunk] if chunk else []
-                if (size_bytes := size_bytes + len(chunk)) > SMALL_BYTES_MAX:
-                    return
-                if time.monotonic() >= yielded_at + HEARTBEAT_S:
-                    yielded_at = time.monotonic()
-                    yield _NOTHING
-        small.chunks = chunks
-    finally:
-        small.expires_at = time.monotonic() + _KEEP_S
-        small.is_made.set()
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(reading_alone(offer.path))
+        except BlockingIOError:
+            return []
+        yielded_at = time.monotonic()
+        for chunk in stack.enter_context(closing(_compressed(offer.path, offer.parent, has_holes=has_holes))):
+            chunks += [chunk] if chunk else []
+            if (size_bytes := size_bytes + len(chunk)) > SMALL_BYTES_MAX:
+                return []
+            if time.monotonic() >= yielded_at + HEARTBEAT_S:
+                yielded_at = time.monotonic()
+                yield NOTHING
+    return chunks
 
 
 def _compressed(path: Path, parent: Path | None, *, has_holes: bool) -> Stream:
@@ -135,7 +123,7 @@ def _compressed(path: Path, parent: Path | None, *, has_holes: bool) -> Stream:
             return stack.enter_context(closing(program))
 
         if parent is not None:
-            yield _NOTHING
+            yield NOTHING
             read_changes_ahead(path, parent)
         options = ("--proto", "2") * has_holes + (() if parent is None else ("-p", str(parent)))
         thread = stack.enter_context(ThreadPoolExecutor(1))  # It is joined after the programs are killed.
@@ -164,7 +152,7 @@ def _chunks(pipe: IO[bytes]) -> Iterator[memoryview]:
     poll.register(pipe, select.POLLIN)
     while True:
         if not poll.poll(HEARTBEAT_S * 1000):
-            yield _NOTHING
+            yield NOTHING
         elif chunk := pipe.read(CHUNK_BYTES):
             yield memoryview(chunk)
         else:

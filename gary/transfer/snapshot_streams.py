@@ -13,14 +13,12 @@ import errno
 import os
 import subprocess
 import threading
-import time
-import zlib
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from gary.data import paths, send_stream
 from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, kill
@@ -28,7 +26,8 @@ from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import ConnectionLost, DiskFull, Interrupted, TransferFailed
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
 from gary.transfer.protocol import Connection, Message, dial, number
-from gary.transfer.snapshot_programs import HEARTBEAT_S, Program, Streams
+from gary.transfer.shared_stream import Prefix, after
+from gary.transfer.snapshot_programs import Program, Streams
 
 SILENCE_S_MAX = 5.0
 _SEND_TIMEOUT_S: Final = 120.0
@@ -40,26 +39,16 @@ _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /sna
 Count = Callable[[str, int], None]
 
 
-class _Prefix(NamedTuple):
-    """The start of a compressed stream. zstd also verifies the whole stream, but only at its end."""
-
-    size_bytes: int = 0
-    crc32: int = 0
-
-    def extended(self, chunk: memoryview) -> _Prefix:
-        return _Prefix(self.size_bytes + len(chunk), zlib.crc32(chunk, self.crc32))
-
-
 def send(connection: Connection, streams: Streams, offer: SnapshotOffer, request: Message, count: Count) -> None:
     """Send the snapshot to a client whose first message was ``request``."""
     connection.socket.settimeout(_SEND_TIMEOUT_S)
-    received = _Prefix(*(number(request, name) for name in _Prefix._fields if name in request))
+    received = Prefix(*(number(request, name) for name in Prefix._fields if name in request))
     if received.size_bytes:
         connection.send_message(wait=True, resumes=True)
     # A whole snapshot leaves out its holes in every version.
     has_holes = offer.parent is not None and request.get("send_stream_2") is True and send_stream.can_send_version_2()
     with closing(streams.of(offer, has_holes=has_holes)) as stream:
-        for chunk in _after(received, stream):
+        for chunk in after(received, stream):
             if chunk:
                 connection.send(chunk)
                 count("snapshot_sent_bytes", len(chunk))
@@ -105,7 +94,7 @@ class _Receiver:
     """The programs that apply one stream, which may arrive over several connections."""
 
     def __init__(self, request: ReceiveSnapshot) -> None:
-        self.received = _Prefix()
+        self.received = Prefix()
         with ExitStack() as stack:
             snapshots = Bind(
                 stack.enter_context(paths.opened(request.directory.parent)), "/snapshots", is_writable=True
@@ -128,7 +117,7 @@ class _Receiver:
         ):
             first = connection.receive_message()
             chunks = _received_chunks(connection, first, count)
-            for chunk in chunks if "resumes" in first else _after(self.received, chunks):
+            for chunk in chunks if "resumes" in first else after(self.received, chunks):
                 rest = memoryview(chunk)
                 while rest:
                     rest = rest[os.write(stream.fileno(), rest) :]
@@ -147,23 +136,6 @@ def _received_chunks(connection: Connection, message: Message, count: Count) -> 
             count("snapshot_received_bytes", len(chunk))
             yield memoryview(chunk)
         message = connection.receive_message()
-
-
-def _after(prefix: _Prefix, chunks: Iterator[memoryview]) -> Iterator[memoryview]:
-    """Yield what follows ``prefix`` in a stream. An empty chunk stands for each second that it takes to get there."""
-    seen, yielded_at = _Prefix(), time.monotonic()
-    rest = memoryview(b"")
-    while seen.size_bytes < prefix.size_bytes and (chunk := next(chunks, None)) is not None:
-        lacking = prefix.size_bytes - seen.size_bytes
-        seen, rest = seen.extended(chunk[:lacking]), chunk[lacking:]
-        if not chunk or time.monotonic() >= yielded_at + HEARTBEAT_S:
-            yielded_at = time.monotonic()
-            yield memoryview(b"")
-    if seen != prefix:
-        raise TransferFailed("cannot continue the snapshot: its stream differs from the part that was received")
-    if rest:
-        yield rest
-    yield from chunks
 
 
 @contextmanager
