@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.agent import Agent
-from gary.core.replication.home.snapshot_schedule import INTERVAL_S_MIN
+from gary.core.replication.home.snapshot_schedule import INTERVAL_S
 from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.identity import service_of
 from gary.spec import Service
@@ -96,15 +96,12 @@ class IdleActivity(Checker):
         agents = max(1, len(cluster.live()))
         rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
         copies = sum(each.replicate.copies for each in groups if each.replicate and each.replicate.follows_changes)
-        if (
-            rate
-            > QUIET_BYTES_PER_S + (len(groups) * GROUP_BYTES_PER_S + copies * ROUND_BYTES / INTERVAL_S_MIN) / agents
-        ):
+        if rate > QUIET_BYTES_PER_S + (len(groups) * GROUP_BYTES_PER_S + copies * ROUND_BYTES / INTERVAL_S) / agents:
             self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
 
 
 def _interval_s(settings: Replicate) -> float:
-    return INTERVAL_S_MIN if settings.follows_changes else settings.every_s
+    return INTERVAL_S if settings.follows_changes else settings.every_s
 
 
 def _sequences(cluster: Cluster) -> tuple[int, int]:

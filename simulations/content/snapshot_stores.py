@@ -61,7 +61,7 @@ FULL_PULL_S: Final = 3.0
 INCREMENTAL_PULL_S: Final = 0.5
 SILENCE_S: Final = 5.0
 """How long a pull waits for a source that does not answer."""
-CHANGED_BYTES: Final = 10**6
+CHANGED_BYTES: Final = 10**5
 """The difference between any two successive snapshots."""
 NO_SPACE: Final = "no space left on device"
 IO_ERROR: Final = "Input/output error"

@@ -51,10 +51,11 @@ class Database:
         archive = image_archive(*postgresql())
         in_parallel(lambda host: host.engine.import_image(archive, IMAGE), self.servers)
 
-    def deploy(self, **settings: object) -> None:
+    def deploy(self, prelude: str = "", **settings: object) -> None:
+        """``prelude``: shell commands that run before PostgreSQL."""
         service = {
             "image": IMAGE,
-            "command": ["sh", "-ec", POSTGRESQL.replace(" -c max_wal_size=128MB", "")],
+            "command": ["sh", "-ec", prelude + POSTGRESQL.replace(" -c max_wal_size=128MB", "")],
             "ports": [{"target": 5432, "published": 5432, "mode": "host"}],
             "stop_signal": "SIGINT",
             "stop_grace_period": "60s",

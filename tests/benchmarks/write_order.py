@@ -24,7 +24,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from gary.config import AgentConfig
-from gary.core.replication.home.snapshot_schedule import INTERVAL_S_MIN
+from gary.core.replication.home.snapshot_schedule import INTERVAL_S
 from gary.data import btrfs
 from gary.data.snapshots import Store
 from gary.data.store_directory import DATA, StoreDirectory, copy_for_sending
@@ -103,7 +103,7 @@ def small_files(data: Path) -> Iterator[Load]:
 def take_snapshots(directory: StoreDirectory, is_over: threading.Event) -> float:
     """Return the median time of a snapshot."""
     times_s = []
-    for number in itertools.takewhile(lambda _: not is_over.wait(INTERVAL_S_MIN - 0.5), itertools.count(1)):
+    for number in itertools.takewhile(lambda _: not is_over.wait(INTERVAL_S - 0.5), itertools.count(1)):
         began = time.monotonic()
         directory.commit_snapshot(directory.begin_snapshot(str(number), ""))
         times_s.append(time.monotonic() - began)

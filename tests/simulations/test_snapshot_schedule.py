@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import replace
 
 import pytest
@@ -11,7 +10,14 @@ from hypothesis import strategies as st
 
 from gary.core.failover.protocol import RENEW_S
 from gary.core.replication.home import snapshot_schedule
-from gary.core.replication.home.snapshot_schedule import BURST_S, BYTES_PER_S, INTERVAL_S_MIN, SHARE, Budget
+from gary.core.replication.home.snapshot_schedule import (
+    AGE_S,
+    INTERVAL_S,
+    INTERVAL_S_MIN,
+    LOAD_BYTES_PER_S,
+    SHARE,
+    RecentRounds,
+)
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from gary.storage.base import PutRecord, Table
@@ -58,20 +64,38 @@ class World(Replicated):
         return group.local.state.group_entries[group.local.id].takeover
 
 
-def intervals(rounds, busy_groups=1, every_s=math.inf):
-    budget, now = Budget(), 0.0
-    for round_s, size_bytes in rounds:
-        began_at, now = now, max(now + round_s, budget.spend(now, round_s, size_bytes, busy_groups, now + every_s))
-        yield now - began_at
+def rounds(*durations_s, bytes_per_s=0.0):
+    recent = RecentRounds()
+    for duration_s in durations_s:
+        recent.add(duration_s, bytes_per_s)
+    return recent
 
 
-@given(st.lists(st.tuples(st.floats(0, 100), st.integers(0, 10**10)), min_size=1, max_size=30), st.integers(1, 20))
-def test_a_group_stays_within_its_part_of_the_budget(rounds, busy_groups):
-    spacing = list(intervals(rounds, busy_groups))
-    allowed_s = 1.001 * (sum(spacing) + BURST_S) / busy_groups
-    assert min(spacing) >= 0.999 * INTERVAL_S_MIN
-    assert sum(round_s for round_s, _ in rounds) <= SHARE * allowed_s
-    assert sum(size_bytes for _, size_bytes in rounds) <= BYTES_PER_S * allowed_s
+@given(st.floats(0, 100), st.integers(1, 50))
+def test_quiet_groups_stay_within_their_share_of_the_time(round_s, count):
+    each = rounds(round_s, round_s)
+    assert each.interval_s([each] * (count - 1)) == pytest.approx(max(INTERVAL_S, count * round_s / SHARE))
+
+
+@given(st.floats(0, 100), st.integers(1, 50))
+def test_a_group_under_load_leaves_the_others_their_share(round_s, others):
+    each = rounds(round_s, round_s, bytes_per_s=LOAD_BYTES_PER_S)
+    assert each.interval_s([each] * others) >= max(INTERVAL_S_MIN, 0.999 * others * round_s / SHARE)
+
+
+@given(st.lists(st.floats(0, 100), min_size=1), st.floats(LOAD_BYTES_PER_S, 1e10))
+def test_under_load_a_copy_is_replaced_in_time_or_without_a_pause(durations_s, bytes_per_s):
+    interval_s, round_s = rounds(*durations_s, bytes_per_s=bytes_per_s).interval_s([]), durations_s[-1]
+    assert INTERVAL_S_MIN <= interval_s <= max(AGE_S - round_s, round_s)
+
+
+def test_neither_one_slow_round_nor_a_slow_neighbour_delays_a_quiet_group():
+    assert rounds(0.3, 0.3, 20.0).interval_s([rounds(20.0, 20.0)]) == INTERVAL_S
+
+
+def test_a_group_under_load_is_copied_in_time_beside_quiet_ones():
+    busy = rounds(1.0, 1.0, bytes_per_s=1e6)
+    assert busy.interval_s([rounds(0.2, 0.2)] * 5) + 1.0 < AGE_S
 
 
 def test_by_default_the_copies_of_a_busy_service_lack_at_most_five_seconds():
@@ -88,39 +112,23 @@ def test_an_explicit_interval_is_kept(replicate):
     assert World(replicate).taken_in(2 * replicate.every_s) == 2
 
 
-def test_a_lasting_load_gets_a_smaller_share_than_single_long_rounds():
-    assert list(intervals([(6.0, 0), (1.0, 0)] * 10))[-2:] == [17.0, 4.0]
-    assert list(intervals([(6.0, 0)] * 10))[-2:] == [36.0, 36.0]
-
-
-def test_a_lasting_load_leaves_no_debt():
-    assert list(intervals([(20.0, 10**9)] * 10 + [(0.5, 0)], every_s=60.0))[-2:] == [60.0, INTERVAL_S_MIN]
+@pytest.mark.long
+@pytest.mark.parametrize(("pull_s", "changed_bytes", "age_s"), [(2.0, 10**7, 5), (7.0, 10**8, 15), (14.0, 10**9, 30)])
+def test_copies_keep_up_with_a_lasting_load(monkeypatch, pull_s, changed_bytes, age_s):
+    world = World()
+    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", pull_s)
+    monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", changed_bytes)
+    world.cluster.run(10.0)
+    assert not world.cluster.run_until(lambda: world.home.agent.gauges()["copy_age_seconds"] > age_s, 90.0)
 
 
 @pytest.mark.long
-def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
+def test_slow_rounds_of_a_quiet_group_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
-    with monkeypatch.context() as burst:
-        burst.setattr(snapshot_stores, "CHANGED_BYTES", 300 * 10**6)
-        assert world.taken_in(INTERVAL_S_MIN) == 1
-    assert world.taken_in(20.0) >= 4
-
-
-@pytest.mark.long
-def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
-    world = World()
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
-    world.cluster.run(30.0)
-    assert world.taken_in(60.0) in (3, 4)
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 8.0)
-    world.cluster.run(45.0)
-    assert world.taken_in(120.0) == 2
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 0.5)
-    world.cluster.run(60.0)
-    assert world.taken_in(30.0) >= 7
-    monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", 10**9)
-    world.cluster.run(30.0)
-    assert world.taken_in(120.0) == 2
+    for pull_s, counts in ((4.0, (9, 10)), (30.0, (2,)), (0.5, (29, 30))):
+        monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", pull_s)
+        world.cluster.run(120.0)
+        assert world.taken_in(120.0) in counts
 
 
 @pytest.mark.long
@@ -177,7 +185,7 @@ def test_the_checker_of_idle_clusters_finds_snapshots_that_exceed_the_budget(mon
     world = World()
     world.cluster.run(DEFAULT.max_data_loss_s)
     assert growth(world.cluster, 30.0) == []
-    monkeypatch.setattr(Budget, "spend", lambda *_: 0.0)
+    monkeypatch.setattr(RecentRounds, "interval_s", lambda *_: 0.0)
     snapshots, traffic = growth(world.cluster, 30.0)
     assert "snapshots" in snapshots
     assert "bytes per second" in traffic
@@ -220,7 +228,7 @@ def test_snapshots_are_frequent_again_as_soon_as_a_holder_is_back():
 @pytest.mark.long
 def test_the_checker_of_idle_clusters_finds_more_disk_writes_than_snapshots_need():
     world = World()
-    for number in range(int(30.0 / INTERVAL_S_MIN) + 10):
+    for number in range(int(30.0 / INTERVAL_S) + 10):
         write = [PutRecord(Table.NODE, "same", b"again")]
         world.cluster.clock.after(float(number), lambda write=write: world.home.storage.write(write))
     assert any(f"{world.home.name} wrote to disk" in problem for problem in growth(world.cluster, 30.0))
@@ -233,6 +241,6 @@ def test_the_checker_of_copies_finds_those_that_do_not_follow_changes(monkeypatc
     world.deploy(database(replicate=DEFAULT))
     world.cluster.run(30.0)
     assert list(checker.judge(world.cluster)) == []
-    monkeypatch.setattr(snapshot_schedule, "INTERVAL_S_MIN", DEFAULT.every_s)
+    monkeypatch.setattr(snapshot_schedule, "INTERVAL_S", DEFAULT.every_s)
     world.cluster.run(RECENT_S + 10.0)
     assert list(checker.judge(world.cluster)) == ["web/1 has 0 recent copies, expected 2"]

@@ -10,6 +10,7 @@ writes and traffic, and decides when the next round may begin. The wait for a ho
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Iterable
 
 from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
@@ -19,44 +20,54 @@ from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
 
-INTERVAL_S_MIN = 4.0
-"""Even the smallest round costs each host several commits. With its transfer, a write is copied within 5 s."""
+INTERVAL_S = 4.0
+"""The usual time between two snapshots. Even the smallest round costs each host several commits."""
+AGE_S = 5.0
+"""Under load, the age at which a copy should have been replaced, even if that round takes ``MARGIN`` times as long."""
+MARGIN = 3
+INTERVAL_S_MIN = AGE_S / 2
+LOAD_BYTES_PER_S = 50e3
+"""A group whose data changes faster is under load. A log or a few commits a second stay below that."""
 SHARE = 1 / 3
-"""The share of the time that the rounds of all of a node's groups may take together."""
-BYTES_PER_S = 8e6
-"""The changes that those rounds may copy, before compression."""
-BURST_S = 60.0
-"""How much unused budget a group can save up, so that a burst of writes does not delay the copies of later ones."""
+"""The share of the time that the rounds of a node's quiet groups may take together."""
 WATCH_S = 30.0
 """How long one watch lasts if nothing changes."""
 OVERDUE_S = 5.0
 """A watch that is this late may be stuck, and the data then counts as changed."""
 
 
-class Budget:
-    """One group's part of the node's budget for rounds, as a token bucket."""
+class RecentRounds:
+    """A group's last three rounds. It goes by their median, so that one slow round does not delay later copies."""
 
     def __init__(self) -> None:
-        self._paid_at = -math.inf
-        self._round_s = 0.0
+        self._durations_s = deque([0.0] * 3, maxlen=3)
+        self._bytes_per_s = deque([0.0] * 3, maxlen=3)
 
-    def spend(self, began_at: float, round_s: float, changed_bytes: int, busy_groups: int, latest_at: float) -> float:
-        """Pay for a round, and return when the next may begin. No debt lasts beyond ``latest_at``.
+    @property
+    def usual_s(self) -> float:
+        return sorted(self._durations_s)[1]
 
-        Two long rounds in a row mean a lasting load, which the copies would slow down. After two of N seconds, a round
-        may take only one Nth of the time.
+    def add(self, duration_s: float, changed_bytes_per_s: float) -> None:
+        self._durations_s.append(duration_s)
+        self._bytes_per_s.append(changed_bytes_per_s)
+
+    def interval_s(self, others: Iterable[RecentRounds]) -> float:
+        """Return the time from the start of the last round to the next. ``others``: the node's other busy groups.
+
+        Each of those gets as much time as this group, if it needs that. A group under load does not pause for its own
+        rounds, because a pause would only make the next round larger.
         """
-        factor = max(1 / SHARE, min(round_s, self._round_s))
-        cost_s = busy_groups * max(round_s * factor, changed_bytes / BYTES_PER_S)
-        self._paid_at = min(latest_at, max(self._paid_at, began_at - BURST_S) + cost_s)
-        self._round_s = round_s
-        return min(latest_at, max(began_at + INTERVAL_S_MIN, self._paid_at))
+        others_s = sum(min(other.usual_s, self.usual_s) for other in others)
+        if max(self._bytes_per_s) < LOAD_BYTES_PER_S:
+            return max(INTERVAL_S, (self.usual_s + others_s) / SHARE)
+        in_time_s = min(INTERVAL_S, AGE_S - MARGIN * max(self._durations_s))
+        return max(INTERVAL_S_MIN, in_time_s, others_s / SHARE)
 
 
 class SnapshotSchedule:
     """``is_starting``: the agent has not found out yet whether the snapshot from before its start is current.
 
-    ``all_schedules()``: those of all groups on this node, which share one budget.
+    ``all_schedules()``: those of all groups on this node, which share its time.
     """
 
     def __init__(
@@ -71,9 +82,9 @@ class SnapshotSchedule:
         """When each recent snapshot was last known to be current, in the order of their positions."""
         self._changed_since: Position | None = None
         self._began_at = self._rested_at = -math.inf
-        """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
-        self._budget = Budget()
-        self._taking_s, self._changed_bytes = 0.0, 0
+        """When the last round began, and when the next may begin. That is infinite until the round ends."""
+        self._rounds = RecentRounds()
+        self._taking_s = self._changed_bytes_per_s = 0.0
 
     @property
     def is_idle(self) -> bool:
@@ -123,8 +134,9 @@ class SnapshotSchedule:
         group, snapshots = self._group, self._group.store.snapshots[-2:]
         since = math.inf if group.spec is None else group.now - group.spec.settings.max_data_loss_s
         self._current_at = {each: until for each, until in self._current_at.items() if until > since}
+        changed_bytes = max(0, snapshots[-1].written_bytes - snapshots[0].written_bytes) if snapshots else 0
+        self._changed_bytes_per_s = changed_bytes / max(INTERVAL_S_MIN, began_at - self._began_at)
         self._current_at[position] = self._began_at = began_at
-        self._changed_bytes = max(0, snapshots[-1].written_bytes - snapshots[0].written_bytes) if snapshots else 0
         self._taking_s, self._rested_at = group.now - began_at, math.inf
 
     def note_replaced(self) -> None:
@@ -153,11 +165,10 @@ class SnapshotSchedule:
         group = self._group
         if having := [n for n in group.record.holders if (report := group.report_of(n)) and report.newest == newest]:
             asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
-            round_s = self._taking_s + group.now - asked_at
-            busy = sum(other is not self and other._busy_until > group.now for other in self._all_schedules())
-            latest_at = self._began_at + settings.every_s
-            self._rested_at = self._budget.spend(self._began_at, round_s, self._changed_bytes, 1 + busy, latest_at)
-            self._busy_until = self._rested_at + INTERVAL_S_MIN
+            self._rounds.add(self._taking_s + group.now - asked_at, self._changed_bytes_per_s)
+            busy = (each._rounds for each in self._all_schedules() if each is not self and each._busy_until > group.now)
+            self._rested_at = self._began_at + min(settings.every_s, self._rounds.interval_s(busy))
+            self._busy_until = max(group.now, self._rested_at) + self._rounds.usual_s + INTERVAL_S
 
     def _read_times(self) -> None:
         """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.
