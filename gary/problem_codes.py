@@ -33,6 +33,7 @@ class ProblemCode(StrEnum):
     WRITES_OUTSIDE_MOUNTS = "writes_outside_mounts"
     PROMOTION_NEEDED = "promotion_needed"
     COPY_DAMAGED = "copy_damaged"
+    COPIES_BEHIND = "copies_behind"
     COPY_LATE = "copy_late"
     COPY_UNREACHABLE = "copy_unreachable"
     COPY_UNPLACED = "copy_unplaced"
@@ -89,6 +90,8 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.COPY_LATE: ProblemKind(degrades=False, check="replication"),
     ProblemCode.BACKUP_FAILED: ProblemKind(degrades=False, check="backups"),
     ProblemCode.BACKUP_OVERDUE: ProblemKind(degrades=False, check="backups"),
+    # The loss would still be within what the file allows.
+    ProblemCode.COPIES_BEHIND: ProblemKind(degrades=False, is_warning=True, check="replication"),
     # A small cluster, or one with a host under maintenance, has these for good reasons.
     ProblemCode.COPY_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="replication"),
     ProblemCode.COPY_UNPLACED: ProblemKind(degrades=False, is_warning=True, check="replication"),

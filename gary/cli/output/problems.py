@@ -47,6 +47,7 @@ def _has_no_section(row: Answer) -> bool:
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,
         ProblemCode.DATA_IGNORED,
+        ProblemCode.COPIES_BEHIND,
         ProblemCode.WRITES_OUTSIDE_MOUNTS,
     )
 

@@ -69,6 +69,8 @@ def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, p
             yield alert(Kind.UNREPLICATED, problem.node, problem.title, f"On {host}: {problem.cause}")
         case ProblemCode.COPY_LATE if problem.node in here.cluster.alive:  # A host that is down has its own alert.
             yield alert(Kind.LATE, "", late, f"{risk}: the copy on {host} is behind.")
+        case ProblemCode.COPIES_BEHIND:
+            yield alert(Kind.BEHIND, "", problem.title, f"{_capitalised(problem.cause)}.", 0.0)
         case ProblemCode.COPY_UNPLACED:
             yield alert(Kind.LATE, "", late, f"{risk}: {problem.cause}.")
 
@@ -77,7 +79,7 @@ def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
     """Whether ``node`` cannot tell that a problem has ended, although it has no alert for it."""
     entry = state.group_entries.get(subject.item)
     match subject.kind:
-        case Kind.LATE | Kind.UNSERVED:
+        case Kind.LATE | Kind.BEHIND | Kind.UNSERVED:
             return entry is not None and not entry.record.is_ended and entry.record.home != node
         case Kind.DAMAGED:
             return entry is not None and subject.node != node and subject.node in entry.nodes

@@ -52,6 +52,7 @@ class Kind(StrEnum):
     UNREPLICATED = "unreplicated"
     OUTSIDE_WRITES = "outside-writes"
     LATE = "late"
+    BEHIND = "behind"
     UPDATE = "update"
     BACKUP = "backup"
     JOB = "job"

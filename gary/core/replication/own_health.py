@@ -24,4 +24,5 @@ def own_health(group: Group) -> GroupHealth:
         late=tuple(sorted(late.holders)),
         unreachable=tuple(node for node in holders if is_home and node not in here.cluster.alive),
         unplaced=late.unplaced,
+        is_behind=late.lag.is_behind,
     )

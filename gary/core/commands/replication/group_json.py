@@ -140,6 +140,7 @@ class GroupJson:
             late=tuple(copy["node"] for copy in copies if copy["is_late"]),
             unreachable=tuple(copy["node"] for copy in copies if not copy["is_reachable"]),
             unplaced=0 if home is None else home.unplaced,
+            is_behind=home is not None and home.is_behind,
             shortfalls=() if errors or has_ended else (*self._problems(survey, data_home), *voters),
             is_in_doubt=self._may_run_elsewhere(survey),
             may_home_serve=survey.is_active and survey.may_home_serve,

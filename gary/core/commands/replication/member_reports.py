@@ -70,7 +70,7 @@ class MemberReport:
     - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over, or does not resign. ``awaits_home``: see ``Voter``.
-    - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
+    - ``ages_s``, ``late``, ``is_behind``, ``unplaced`` and ``declined``: what the home knows about the copies.
     - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images`` and
       ``unordered_remedy``: see ``StoreContents``.
     - ``has_failed_to_start``: see ``Report``. ``is_unreadable``: its disk has failed, so its snapshots are of no use.
@@ -113,6 +113,7 @@ class MemberReport:
     slow_sync_ms: int = 0
     without_mounts: list[Slot] = field(default_factory=list)
     is_deposed: bool = False
+    is_behind: bool = False
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -185,6 +186,7 @@ def own_report(group: Group) -> MemberReport:
         ages_s={node: round(age_s) for node, age_s in group.late_copies.ages_s().items()},
         late=sorted(group.late_copies.holders),
         unplaced=group.late_copies.unplaced,
+        is_behind=group.late_copies.lag.is_behind,
         declined=group.home.recruiting.declined.reasons if is_home else {},
         damage=local.store.damage,
         verified_at=contents.integrity.verified_at,

@@ -28,7 +28,7 @@ class GroupHealth:
     - ``is_in_doubt``: an unreachable host may be serving. ``may_home_serve``: there is a sign that the home does.
     - ``import_errors``: why each node of ``awaiting_import`` cannot begin to replicate the data.
     - ``has_copies``: a promotion has something to start from. ``needs_force``: it is refused without ``--force``.
-    - ``late`` and ``unreachable``: holders. ``unplaced``: see ``LateCopies``.
+    - ``late`` and ``unreachable``: holders. ``unplaced``: see ``LateCopies``. ``is_behind``: see ``Lag``.
     - ``shortfalls``: why the group is less safe than its spec asks for.
     """
 
@@ -47,6 +47,7 @@ class GroupHealth:
     is_in_doubt: bool = False
     may_home_serve: bool = False
     needs_force: bool = False
+    is_behind: bool = False
 
 
 def awaiting_import(state: State, group: str) -> list[NodeId]:

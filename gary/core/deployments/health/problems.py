@@ -407,6 +407,10 @@ def _of_copies(state: State, group: GroupHealth, name: str, names: Naming) -> It
         else:  # It may have every write, but nothing can start from it.
             cause = "a failover cannot use it"
             yield Problem(node, ProblemCode.COPY_UNREACHABLE, cause, _CHECK_HOST, f"{copy} is unreachable")
+    if group.is_behind:
+        cause = "its data changes faster than it is copied, so a failover would lose more writes than usual"
+        fix = "check the load on the hosts' disks and network, or write less; to accept it, raise max_data_loss"
+        yield Problem(group.home, ProblemCode.COPIES_BEHIND, cause, fix, f"the copies of {name} are falling behind")
     if group.unplaced or group.shortfalls:
         code = ProblemCode.COPY_UNPLACED if group.unplaced else ProblemCode.REPLICATION_INCOMPLETE
         cause = "; ".join(group.shortfalls) or "too few hosts keep a copy"

@@ -1,9 +1,34 @@
-"""The home's assessment of its holders' copies, with an event when one becomes late and when it recovers."""
+"""The home's assessment of its holders' copies, with an event when they fall behind, are late, or recover."""
 
 from __future__ import annotations
 
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId
+from gary.spec.replication import Replicate
+
+BEHIND_AFTER_S, CAUGHT_UP_AFTER_S = 10.0, 60.0
+DELAY_S_MIN = 15.0
+
+
+class Lag:
+    """Decides whether a group's copies are *behind*: even the newest has used a sixth of the delay that makes it late.
+
+    Their age rises and falls with each round. So they have caught up only when it has stayed well below that limit.
+    """
+
+    def __init__(self) -> None:
+        self.is_behind = False
+        self._differs_since: float | None = None
+
+    def note(self, age_s: float, settings: Replicate, now: float) -> None:
+        planned_s = 0.0 if settings.follows_changes else settings.every_s
+        limit_s = max(DELAY_S_MIN, (settings.max_data_loss_s - planned_s) / 6) * (2 / 3 if self.is_behind else 1)
+        if (age_s - planned_s > limit_s) == self.is_behind:
+            self._differs_since = None
+        elif self._differs_since is None:
+            self._differs_since = now
+        elif now - self._differs_since >= (planned_s + CAUGHT_UP_AFTER_S if self.is_behind else BEHIND_AFTER_S):
+            self.is_behind, self._differs_since = not self.is_behind, None
 
 
 class LateCopies:
@@ -16,6 +41,7 @@ class LateCopies:
     def __init__(self, group: Participant) -> None:
         self.holders: frozenset[NodeId] = frozenset()
         self.unplaced = 0
+        self.lag = Lag()
         self._group = group
         self._missing_since: dict[NodeId, float] = {}
         self._too_few_since: float | None = None
@@ -38,12 +64,29 @@ class LateCopies:
         group, spec = self._group, self._group.spec
         if spec is None or not group.voter.is_home:
             self.holders, self.unplaced, self._missing_since, self._too_few_since = frozenset(), 0, {}, None
+            self.lag = Lag()
             return
-        self._assess_holders(spec.settings.max_data_loss_s)
+        ages = self.ages_s()
+        self._assess_lag(ages, spec.settings)
+        self._assess_holders(ages, spec.settings.max_data_loss_s)
         self._assess_number(spec.settings.copies, spec.settings.max_data_loss_s)
 
-    def _assess_holders(self, limit_s: float) -> None:
-        group, ages = self._group, self.ages_s()
+    def _assess_lag(self, ages: dict[NodeId, float], settings: Replicate) -> None:
+        """A holder that is down, or has no copy, is another problem."""
+        group, was_behind = self._group, self.lag.is_behind
+        age_s = min((age_s for node, age_s in ages.items() if node in group.here.cluster.alive), default=None)
+        if age_s is not None:
+            self.lag.note(age_s, settings, group.now)
+        elif not was_behind or not group.record.holders:
+            self.lag = Lag()
+            return
+        if self.lag.is_behind and not was_behind:
+            group.tell(f"the copies are falling behind: the newest is {age_s:.0f} s old")
+        elif was_behind and not self.lag.is_behind:
+            group.tell("the copies have caught up")
+
+    def _assess_holders(self, ages: dict[NodeId, float], limit_s: float) -> None:
+        group = self._group
         missing = sorted(group.record.holders - ages.keys())
         self._missing_since = {node: self._missing_since.get(node, group.now) for node in missing}
         late = {node for node, age_s in ages.items() if age_s > limit_s}
