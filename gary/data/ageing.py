@@ -3,6 +3,10 @@
 btrfs keeps a whole extent for as long as a file uses any part of it, so a database's files grow to twice their size.
 Writing the remaining parts again frees the extent. Holders get those parts again too, so only the extents that free the
 most are rewritten, and only while enough is wasted.
+
+A rewrite goes through the page cache. If a direct write ends while its pages are dirty there, Linux fails the writer's
+next ``fsync`` with EIO (``dio_warn_stale_pagecache``). Programs close and reopen their files, so one direct writer
+stops the rewrites in the whole subvolume.
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.data import btrfs, paths
+from gary.data.direct_writers import has_direct_writer
 from gary.data.snapshots import MIB
 
 WASTE_MAX: Final = 0.15
@@ -49,6 +54,8 @@ class Rewrites:
 
     def step(self, budget_bytes: int) -> int:
         """Rewrite about ``budget_bytes``, within ``STEP_S``. Return how much that was. Services may write meanwhile."""
+        if self._extents and has_direct_writer(self._subvolume.stat().st_dev):
+            self._extents.clear()
         deadline, budget_bytes, done_bytes = time.monotonic() + STEP_S, min(budget_bytes, STEP_BYTES_MAX), 0
         while self._extents:
             extent = self._extents.pop()  # One that fails is left to the next survey.

@@ -11,6 +11,7 @@ import pytest
 from gary.core.io.snapshot_requests import DeleteSnapshots, TakeSnapshot, WatchStore
 from gary.data import ageing, btrfs
 from gary.data.store_directory import DATA
+from gary.filesystem import closing_descriptor
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
 
@@ -64,3 +65,14 @@ async def test_a_snapshot_that_something_waits_for_rewrites_nothing(home: StoreH
 async def test_data_that_a_reflink_shares_is_not_rewritten(home: StoreHost, holder: StoreHost) -> None:
     copied = await age(home, holder, then="cp --reflink table twin; truncate -s 1M twin")
     assert max(copied) < 1.1 * PAGES_PER_ROUND * PAGE
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_rewritten"), [(os.O_RDWR | os.O_DIRECT, False), (os.O_RDONLY | os.O_DIRECT, True), (os.O_RDWR, True)]
+)
+async def test_nothing_is_rewritten_beside_a_direct_writer(home: StoreHost, flags: int, is_rewritten: bool) -> None:
+    data = await home.create_live()
+    shell(data, "for n in 4 3; do dd if=/dev/zero of=table bs=1M count=$n conv=notrunc,fsync status=none; done")
+    rewrites = ageing.Rewrites(home.directory.live)
+    with closing_descriptor(os.open(data / "table", flags)):
+        assert bool(rewrites.step(PAGE)) == is_rewritten

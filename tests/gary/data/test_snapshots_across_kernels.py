@@ -12,8 +12,9 @@ import pytest
 
 from gary.cli.demo.cluster import free_ports
 from gary.core.io.snapshot_requests import DeleteSnapshots, PullSnapshot, StartFromSnapshot
+from tests.engines import mariadb
 from tests.engines.requirement import require_packages
-from tests.gary.data import guest_store
+from tests.gary.data import guest_mariadb, guest_store
 from tests.gary.data.guest_store import GuestStore, change_live_data, describe, open_store
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
@@ -103,3 +104,12 @@ async def test_snapshots_and_increments_travel_to_linux_6_1_and_back(
         outcome = await running
         assert outcome.exit_code == 0, outcome.console
     assert outcome.release.startswith("6.1.")
+
+
+def test_the_files_of_mariadb_are_not_rewritten_on_linux_6_1(tmp_path: Path) -> None:
+    require_packages(*PACKAGES)
+    mariadb.mariadb_layer()
+    command = [sys.executable, "-m", guest_mariadb.__name__, str(mariadb.UNPACKED)]
+    outcome = run_in_guest(DEBIAN_12, command, {}, tmp_path, TIMEOUT_S)
+    assert outcome.exit_code == 0, outcome.console
+    assert "rewritten: 0 bytes" in outcome.console
