@@ -27,6 +27,7 @@ from gary.core.io.snapshot_requests import (
 )
 from gary.daemon.change_watch import ChangeWatch
 from gary.daemon.content import HostContent
+from gary.daemon.image_growth import follow_space
 from gary.daemon.image_shrinking import keep_small
 from gary.daemon.io_failures import fails_with
 from gary.daemon.write_check import write_error
@@ -79,12 +80,12 @@ class SnapshotHost:
         self._interrupted: dict[Store, _Pull] = {}
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
-        self._shrinking: asyncio.Task[None] | None = None
+        self._resizing: list[asyncio.Task[None]] = []
 
     async def close(self) -> None:
-        if self._shrinking is not None:
-            self._shrinking.cancel()
-            await asyncio.wait([self._shrinking])
+        for task in self._resizing:
+            task.cancel()
+            await asyncio.wait([task])
 
     async def open(self, store: Store) -> StoreDirectory:
         """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``.
@@ -93,7 +94,8 @@ class SnapshotHost:
         """
         if not self._can_receive and not await asyncio.to_thread(self._stores.has, store):
             await self._check_receiving()
-        self._shrinking = self._shrinking or asyncio.create_task(keep_small(self._stores))
+        if not self._resizing:
+            self._resizing = [asyncio.create_task(run(self._stores)) for run in (keep_small, follow_space)]
         return await asyncio.to_thread(self._stores.open, store)
 
     def find(self, store: Store) -> StoreDirectory:
@@ -190,7 +192,7 @@ class SnapshotHost:
 
     def _check(self, store: Store) -> WriteCheck:
         directory = self._stores.find(store)
-        error, disk = write_error(directory.path), directory.disk
+        error, disk = write_error(directory.path, may_be_full=True), directory.disk
         if not error or directory.is_full:
             return WriteCheck()
         return WriteCheck(error, isinstance(disk, ImageDisk) and not write_error(disk.directory))
@@ -272,7 +274,9 @@ def _take(directory: StoreDirectory, request: TakeSnapshot) -> None:
     if request.is_routine:
         directory.rewrite_aged_data()
     try:
-        directory.commit_snapshot(directory.begin_snapshot(request.name, request.note))
+        directory.commit_snapshot(
+            directory.begin_snapshot(request.name, request.note, may_use_reserve=request.may_use_reserve)
+        )
     except (DataError, OSError):
         directory.delete((request.name,))
         raise

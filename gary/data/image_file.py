@@ -7,6 +7,8 @@ import fcntl
 import logging
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -53,17 +55,16 @@ class ImageFile:
         return max(0, btrfs.device(self._root).size_bytes - self.limits().size_bytes)
 
     def change_to(self, wanted: Sizes) -> None:
-        try:
+        with _if_there_is_room():
             if wanted.reserved_bytes < self.reserved_bytes:
                 # Punching a hole instead could destroy a chunk that btrfs has just put there.
                 self._resize(wanted.reserved_bytes)
             elif wanted.reserved_bytes > self.reserved_bytes:
                 self._reserve(self.reserved_bytes, wanted.reserved_bytes)
                 self.reserved_bytes = wanted.reserved_bytes
-            self._resize(wanted.size_bytes)
-        except OSError as error:
-            if error.errno != errno.ENOSPC:  # Otherwise a program has just taken the space, and the next check adapts.
-                raise
+        if self.reserved_bytes >= wanted.reserved_bytes or wanted.size_bytes < btrfs.device(self._root).size_bytes:
+            with _if_there_is_room():
+                self._resize(wanted.size_bytes)
 
     def _resize(self, size_bytes: int) -> None:
         """Even after a crash, the file must never be smaller than its file system."""
@@ -91,3 +92,12 @@ class ImageFile:
             except OSError as error:
                 if error.errno != errno.EOPNOTSUPP:  # ``limits`` allows for a file system that reserves nothing.
                     raise
+
+
+@contextmanager
+def _if_there_is_room() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno != errno.ENOSPC:  # Otherwise a program has just taken the space, and the next check adapts.
+            raise

@@ -68,8 +68,8 @@ def _reserved_bytes(usage: ImageUsage, ample: int, *, may_give_back: bool) -> in
         reserved = max(reserved, _whole(min(with_margin, limit)))
     elif may_give_back and reserved > max(with_margin, usage.chunks_end) * 5 // 4:
         reserved = with_margin
-    # btrfs may write anywhere in its chunks, so those are reserved even in the last tenth of the host's disk.
-    return max(reserved, min(usage.chunks_end, max(usage.present.reserved_bytes, _whole(usage.limits.size_bytes))))
+    # btrfs may write anywhere in its chunks, so those are reserved even if that takes the host's last space.
+    return max(reserved, usage.chunks_end)
 
 
 def _whole(size_bytes: int) -> int:

@@ -123,7 +123,8 @@ class StoreContents:
     """What a store has, durably. Partial snapshots are never listed.
 
     ``path``: its directory, for people. ``write_error``: why it cannot be written to, or an empty string.
-    ``is_short_of_space``: it should grow, and the host has no room for that.
+    ``is_short_of_space``: it should grow, and the host has no room for that. ``is_full``: that is the
+    ``write_error``. ``pins_space``: it is short, and its newest snapshot keeps much that the live data no longer has.
     ``size_error``: why the live data lacks the size that ``OpenStore`` has asked for, or an empty string.
     ``read_errors``: the kernel's count of failed reads and wrong checksums in the image.
     ``damaged_images``: the IDs of the application's images that were set aside. See ``ListedStore``.
@@ -142,6 +143,8 @@ class StoreContents:
     damaged_images: tuple[str, ...] = ()
     unordered_remedy: str = ""
     activity: DiskActivity | None = field(default=None, compare=False)
+    is_full: bool = False
+    pins_space: bool = False
 
 
 @dataclass(frozen=True, slots=True)

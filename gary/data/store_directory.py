@@ -6,6 +6,7 @@ A snapshot exists once it has a Received UUID and is read-only. Anything else is
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import json
 import logging
@@ -19,7 +20,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
-from gary.data import btrfs, paths, scrubbing
+from gary.data import btrfs, paths, scrubbing, spare_files
 from gary.data.ageing import Rewrites
 from gary.data.errors import DataError
 from gary.data.snapshots import LIVE, MIB, Integrity, ScrubCursor, ScrubStep, StoreContents, StoredSnapshot
@@ -93,6 +94,8 @@ class StoreDirectory:
         self.incoming = self.snapshots / INCOMING
         self._new_live = self.path / "live.new"
         self._rounds: _Rounds | None = None
+        self._pinned = "", 0.0, 0
+        """A snapshot's name, until when its measurement counts, and its bytes that the live data no longer has."""
 
     def snapshot(self, name: str) -> Path:
         """Return the path of a snapshot, which need not exist."""
@@ -170,7 +173,7 @@ class StoreDirectory:
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
-        if is_short and self.is_full:
+        if is_full := is_short and self.is_full:
             error = f"the disk that holds {self.disk.directory} is full; free up space"
         if has_live_data and self.disk.sizes.get(self.path) and (lacking := self.disk.lacking_bytes()):
             size_error = (
@@ -190,7 +193,20 @@ class StoreDirectory:
             damaged_images=aside,
             unordered_remedy=self.disk.unordered_remedy(),
             activity=self.disk.activity(),
+            is_full=is_full,
+            pins_space=is_short and has_live_data and self._pinned_bytes(stored) >= _WRITABLE_BYTES_MIN,
         )
+
+    def _pinned_bytes(self, stored: tuple[StoredSnapshot, ...]) -> int:
+        """Estimate what replacing the newest snapshot would free. That takes at most a twentieth of the time."""
+        transaction, name = max(((self.transaction_of(each.name), each.name) for each in stored), default=(0, ""))
+        if not transaction:
+            return 0
+        if (began_at := time.monotonic()) >= self._pinned[1] or name != self._pinned[0]:
+            kept_bytes = btrfs.written_bytes(self.live, 0)[0] - btrfs.written_bytes(self.live, transaction)[0]
+            pinned_bytes = btrfs.written_bytes(self.snapshot(name), 0)[0] - kept_bytes
+            self._pinned = name, began_at + 20 * (time.monotonic() - began_at), pinned_bytes
+        return self._pinned[2]
 
     def begin_live(self, source: Path | None = None) -> Path:
         """Return a new subvolume for ``commit_live``: a writable copy of ``source``, or one with an empty ``DATA``."""
@@ -227,10 +243,13 @@ class StoreDirectory:
             btrfs.delete(self.live)
         btrfs.commit(self.path)
 
-    def begin_snapshot(self, name: str, note: str) -> SnapshotRecord:
+    def begin_snapshot(self, name: str, note: str, *, may_use_reserve: bool = False) -> SnapshotRecord:
         """Take a snapshot that does not count until ``commit_snapshot``. Return its record."""
         path, live = self.snapshot(name), self._check_not_nested()
-        self.disk.make_room(0)
+        if not may_use_reserve:
+            self.disk.make_room(0)
+        if not self.is_full:
+            spare_files.refill(self.snapshots)
         btrfs.delete(path)
         if (rounds := self._rounds) is None or rounds.uuid != live.uuid:
             rounds = self._rounds = _Rounds(live.uuid, *self._last_record(live))
@@ -262,7 +281,7 @@ class StoreDirectory:
         """
         if (inherited := _read(self.live)) is None:
             (self.live / _RECORD).unlink(missing_ok=True)
-            _write(self.live, inherited := SnapshotRecord())
+            _write(self.live, inherited := SnapshotRecord(), self.snapshots)
         found = ((btrfs.subvolume(path), path) for path in map(self.snapshot, self._names()))
         own = [(s.transaction, path) for s, path in found if s and s.is_complete and s.parent_uuid == live.uuid]
         transaction, path = max(own, default=(live.transaction, self.live))
@@ -271,7 +290,7 @@ class StoreDirectory:
     def commit_snapshot(self, record: SnapshotRecord) -> None:
         """Complete a snapshot. It writes nothing to the live data, which would count as a change."""
         path = self.snapshot(record.name)
-        _write(path, record)
+        _write(path, record, self.snapshots)
         with self._deriving(record.name, LIVE):
             btrfs.seal(path)
         last = self._rounds
@@ -430,10 +449,14 @@ def _read(subvolume: Path) -> SnapshotRecord | None:
     return SnapshotRecord(**values) if are_numbers and isinstance(name, str) and isinstance(note, str) else None
 
 
-def _write(subvolume: Path, record: SnapshotRecord) -> None:
-    with os.fdopen(
-        os.open(subvolume / _RECORD, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o644), "w"
-    ) as file:
-        json.dump(asdict(record), file)
-        file.flush()
-        os.fsync(file.fileno())
+def _write(subvolume: Path, record: SnapshotRecord, spares: Path) -> None:
+    content, flags = json.dumps(asdict(record)).encode(), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
+    with closing_descriptor(os.open(subvolume / _RECORD, flags, 0o644)) as descriptor:
+        try:
+            with os.fdopen(descriptor, "wb", closefd=False) as file:
+                file.write(content)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            spare_files.write(spares, descriptor, content)
+        os.fsync(descriptor)

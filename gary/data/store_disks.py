@@ -171,10 +171,15 @@ class StoreDisk:
 
 
 class ImageDisk(StoreDisk):
-    """An image file in ``directory``, which is mounted at ``root``. ``gary.data.image_sizes`` explains its size."""
+    """An image file in ``directory``, which is mounted at ``root``. ``gary.data.image_sizes`` explains its size.
+
+    ``is_live``: it had live data when its size was last checked.
+    """
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
         super().__init__(directory, host_free_bytes)
+        self.is_live = False
+        self._space: tuple[int, ...] = ()
         self._image = directory / IMAGE
         self._file = ImageFile(self._image, self.root, host_free_bytes)
         self._is_configured = False
@@ -199,6 +204,7 @@ class ImageDisk(StoreDisk):
             self._is_configured = True
 
     def unmount(self) -> None:
+        self.is_live = False
         if self.root.is_mount():
             _run(f"unmount {self.root}", "umount", self.root)
         self.listings.clear()
@@ -256,8 +262,20 @@ class ImageDisk(StoreDisk):
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
-            self._file.change_to(wanted_sizes(self._usage(more_bytes), may_give_back=False))
+            self._file.change_to(wanted_sizes(usage := self._usage(more_bytes), may_give_back=False))
+            self.is_live = usage.is_live
             return self._available_bytes() - more_bytes >= self.reserve_bytes + 32 * MIB
+
+    def follow_space(self) -> bool:
+        """Resize an image with live data if its chunks or the host's free space have changed. Return whether so."""
+        with self.lock:
+            if not self.is_live or self.is_read_only:
+                return False
+            space = free_bytes(self.directory) // (32 * MIB), btrfs.device(self.root).unallocated_bytes
+            if has_changed := space != self._space:
+                self.grow()
+            self._space = space
+            return has_changed
 
     def give_back(self) -> list[str]:
         """Free the host's space that the image no longer needs. Return a command that lets it free more, if any."""

@@ -145,7 +145,7 @@ class SnapshotStores:
         is_short = bool(error) or host.data.is_short_of_space
         listing = StoreContents(path, is_live, snapshots, error, is_short, "", blocks.read_errors, blocks.integrity)
         aside = (each.group for each in self.damaged_images[host] if each.deployment == store.deployment)
-        return replace(listing, damaged_images=tuple(aside))
+        return replace(listing, damaged_images=tuple(aside), is_full=bool(error))
 
     def _scrub(self, host: Host, request: ScrubSnapshot) -> Steps[ScrubStep]:
         yield CHANGE_S
@@ -276,7 +276,8 @@ class SnapshotStores:
     def _take(self, host: Host, store: SimulatedStore, request: TakeSnapshot) -> None:
         if request.name in store.snapshots:
             return
-        _check_space(host)
+        if not request.may_use_reserve:
+            _check_space(host)
         live, writing, now = _live(store), self._runs(host, request.store), self._clock.now
         contents = {
             key: tuple(run._replace(until_s=now) if run in writing else run for run in runs)

@@ -292,7 +292,7 @@ class Bank:
     def snapshots(self, host: Host) -> set[Path]:
         """Return the complete snapshots on a host, as paths below its image."""
         root = host.machine.outside(host.agent.directory / "replication")
-        return {path.relative_to(root) for path in root.glob("*/groups/*/snapshots/*") if path.name != INCOMING}
+        return {path.relative_to(root) for path in root.glob("*/groups/*/snapshots/[0-9a-f]*")}
 
     def is_receiving(self, host: Host, name: str) -> bool:
         """Whether the file ``name`` is part of a snapshot that the host has not yet received completely."""

@@ -134,12 +134,14 @@ class TakeSnapshot(IoRequest[StoreContents]):
     """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
 
     It fails if the snapshot would be incomplete. ``is_routine``: nothing waits for it, so it may defragment first.
+    ``may_use_reserve``: it is taken even on a full disk, because it frees space or lets the services leave.
     """
 
     store: Store
     name: str
     note: str
     is_routine: bool = False
+    may_use_reserve: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -290,6 +290,10 @@ class Group:
         """Return the snapshots that increments, backups and restores need."""
         local, nodes = self.local, self.local.record.nodes
         needed = {local.store.newest, *self.home.positions_in_use(), *self._scrubs.needed()}
+        if local.voter.is_home and local.store.space_error:
+            reports = map(local.report_of, local.record.holders)
+            if all(report is not None and report.newest == local.store.newest for report in reports):
+                return set(filter(None, needed))  # No increment needs an older one, and the services need its space.
         # The other holders may be one snapshot behind when they have to copy from each other.
         needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
         needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())
@@ -307,7 +311,8 @@ class Group:
         if not self.local.voter.is_home:
             return ""
         has_no_lease = self.local.saved.is_fenced and self.lease.has_expired
-        return self.home.failure() or ((self.lease.error or "it has no lease") if has_no_lease else "")
+        failure = self.home.failure() or self.local.store.space_error
+        return failure or ((self.lease.error or "it has no lease") if has_no_lease else "")
 
     def reason_to_stop(self) -> str:
         """Return why the group's containers on this node must be stopped, or an empty string."""

@@ -181,16 +181,7 @@ class Participant:
 
     @property
     def is_stored_enough(self) -> bool:
-        """Whether this node takes part in leases with the state that it has stored, while its disk is busy or fails.
-
-        A home whose disk fails does so only if the others could not replace it.
-        """
-        if self.state_failure and self.voter.is_home and self.can_others_elect():
-            return False
-        return self._lacks_only_minimum
-
-    @property
-    def _lacks_only_minimum(self) -> bool:
+        """Whether this node takes part in leases with the state that it has stored, while its disk is busy or fails."""
         stored = self.durable
         is_same = replace(self.saved, voter=stored.voter, owned=stored.owned, versions=stored.versions) == stored
         return is_same and lacks_only_minimum(stored.voter, self.voter)
@@ -363,7 +354,7 @@ class Participant:
         if kind is Kind.RENEW and not self.is_durable and self.is_stored_enough:
             is_stalled = bool(self.state_failure)
             early = {node for node, (last, _) in self.reports.items() if reaches_minimum(self.record, last.newest)}
-        elif kind is Kind.GRANT and not self.is_durable and self._lacks_only_minimum:
+        elif kind is Kind.GRANT and not self.is_durable and self.is_stored_enough:
             is_stalled = upholds_minimum(self.record, self.durable.voter.record, newest)
         if kind not in (Kind.RENEW, Kind.GRANT) or self._told[0] != self.advances:
             self._told = self.advances, self.obstacle()
@@ -521,6 +512,7 @@ class Participant:
         kept_for: str = "",
         *,
         is_routine: bool = False,
+        may_use_reserve: bool = False,
         taken_s: float = 0.0,
     ) -> None:
         """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned.
@@ -540,4 +532,4 @@ class Participant:
             self.writes.note_written(began_at)
             done(position)
 
-        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note, is_routine), taken)
+        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note, is_routine, may_use_reserve), taken)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.daemon import image_growth
 from gary.data import image_sizes
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import Host, host
@@ -43,6 +44,11 @@ async def holder(tmp_path: Path) -> AsyncIterator[StoreHost]:
 async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
     async with store_host(tmp_path / "third") as made:
         yield made
+
+
+@pytest.fixture(autouse=True)
+def images_grow_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_growth, "EVERY_S", 3600.0)
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ def usages(draw) -> ImageUsage:
 def test_an_image_keeps_its_chunks_and_grows_only_within_the_hosts_limits(usage, may_give_back) -> None:
     reserved, size = wanted_sizes(usage, may_give_back=may_give_back)
     assert max(reserved, usage.chunks_end) <= size <= max(usage.limits.size_bytes, usage.chunks_end)
-    assert reserved >= min(usage.chunks_end, usage.limits.size_bytes)
+    assert reserved >= usage.chunks_end
     assert reserved <= max(usage.limits.reserved_bytes, usage.chunks_end)
     assert reserved >= (IMAGE_BYTES_MIN if may_give_back else usage.present.reserved_bytes)
 

@@ -63,7 +63,7 @@ def leftovers(host: StoreHost) -> list[str]:
     directory = host.directory
     return [
         path.name
-        for path in (*directory.snapshots.iterdir(), *directory.incoming.glob("*"))
+        for path in (*filter(Path.is_dir, directory.snapshots.iterdir()), *directory.incoming.glob("*"))
         if path != directory.incoming
     ]
 

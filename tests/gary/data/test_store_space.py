@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, StartFromSnapshot, TakeSnapshot
-from gary.daemon import image_shrinking
+from gary.daemon import image_growth, image_shrinking
 from gary.data import btrfs, image_file, paths
 from gary.data.sandbox import find_program
 from gary.data.snapshots import IMAGE_BYTES_MIN
@@ -44,7 +44,7 @@ async def host_with_disk(tmp_path: Path, size_mb: int) -> AsyncIterator[tuple[St
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    await asyncio.to_thread(wait_until, condition, 60.0, "the image has shrunk")
+    await asyncio.to_thread(wait_until, condition, 60.0, "the image has its size")
 
 
 async def test_a_service_can_allocate_2_gib_at_once_and_more_with_a_size(tmp_path: Path) -> None:
@@ -100,6 +100,20 @@ async def test_on_a_full_host_a_service_gets_no_space_left_and_not_a_read_only_i
         (disk / "filler").unlink()
         assert not (await host.ask(OpenStore(STORE))).write_error
         shell(data, "fallocate -l 2G large")
+
+
+async def test_the_tail_follows_the_hosts_free_space_without_a_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(image_growth, "EVERY_S", 0.1)
+    async with host_with_disk(tmp_path, 4000) as (host, disk):
+        data = await host.create_live()
+        await host.ask(OpenStore(STORE))
+        fill(disk / "filler")
+        await until(lambda: btrfs.device(data).size_bytes <= image_bytes(host))
+        (disk / "filler").unlink()
+        await until(lambda: free_bytes(data) > 2 * GIB)
+        await host.restart()
 
 
 async def test_an_image_gives_back_the_space_of_deleted_data(

@@ -26,6 +26,7 @@ from gary.data.errors import DataError
 from gary.data.snapshots import WriteCheck
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes
+from tests.engines.disks import fill
 from tests.engines.loop_devices import losing_writes
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import shell, small_disk
@@ -165,6 +166,30 @@ async def test_a_full_image_that_cannot_grow_is_unwritable_until_space_is_freed(
     assert await cramped.ask(CheckStore(STORE)) == WriteCheck()
     shell(data, "rm filler; sync -f .")
     assert not (await cramped.ask(OpenStore(STORE))).write_error
+
+
+async def test_a_full_image_can_send_its_last_writes(cramped: StoreHost, holder: StoreHost) -> None:
+    data = await cramped.create_live()
+    await cramped.take("1")
+    shell(data, "echo last > row")
+    for name in ("2", "3"):
+        fill(data / "filler")
+        assert (await cramped.ask(TakeSnapshot(STORE, name, "", may_use_reserve=True))).is_full
+    await holder.pull(cramped, "3")
+    assert (holder.directory.snapshot("3") / "data/row").read_text() == "last\n"
+
+
+async def test_a_new_snapshot_frees_what_a_service_has_deleted_from_a_full_image(cramped: StoreHost) -> None:
+    data = await cramped.create_live()
+    shell(data, "fallocate -l 50M old")
+    await cramped.take("1")
+    fill(data / "new")
+    assert not (await cramped.ask(OpenStore(STORE))).pins_space
+    shell(data, "rm old")
+    await cramped.restart()
+    assert (await cramped.ask(OpenStore(STORE))).pins_space
+    assert not (await cramped.ask(TakeSnapshot(STORE, "2", "", may_use_reserve=True))).pins_space
+    assert not (await cramped.ask(DeleteSnapshots(STORE, ("1",)))).is_full
 
 
 async def test_no_image_is_created_without_room(cramped: StoreHost) -> None:

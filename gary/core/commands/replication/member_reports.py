@@ -175,7 +175,7 @@ def own_report(group: Group) -> MemberReport:
         is_home=is_home,
         failure=group.failure(),
         is_data_missing=is_home and group.home.failure() == DATA_MISSING,
-        lacks_only_lease=bool(group.failure()) and not group.home.failure(),
+        lacks_only_lease=bool(group.failure()) and not (group.home.failure() or local.store.space_error),
         is_running=is_running,
         failing=failing,
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),

@@ -57,8 +57,8 @@ SHUTDOWN = Rules(math.inf, False, None, OnFailure.STAY_STOPPED)
 """The agent's exit is its time limit."""
 RESIGN_WHILE_SERVING = Rules(LAST_WRITES_S, False, 10.0, OnFailure.RESUME)
 """A faulty home that still serves is better than lost writes."""
-RESIGN_AFTER_FAILED_START = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESUME)
-"""The application may be at fault, so another host is not worth lost writes."""
+RESIGN_WITHOUT_LOSS = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESUME)
+"""The application may be at fault, or the disk only full, so another host is not worth lost writes."""
 RESIGN_WHILE_DOWN = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESIGN)
 """Nothing serves here. It waits longer for a holder than a serving home, because giving up loses writes."""
 

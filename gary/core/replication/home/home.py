@@ -121,7 +121,7 @@ class Home:
         return self.data_failure() or engine_error or self.resignation.stopped_for
 
     def data_failure(self) -> str:
-        """Return why the live data cannot be written to, or an empty string."""
+        """Return why the live data cannot be used, or an empty string. Services keep running on a full disk."""
         group, contents = self._group, self._group.store.contents
         if contents is None or group.writes.error:
             return group.writes.error or group.store.errors.get(OpenStore, "")
@@ -129,7 +129,7 @@ class Home:
             return DATA_MISSING
         if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
             return DATA_MISSING
-        return contents.write_error
+        return "" if contents.is_full else contents.write_error
 
     def _is_engine_down(self, for_s: float) -> bool:
         away_since = self._group.engine_away_since()
@@ -430,7 +430,7 @@ class Home:
             for hold in waiting:
                 hold.end(error)
         is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
-        is_due = self._schedule.is_due(spec.settings) and not contents.is_short_of_space
+        is_due = self._schedule.is_due(spec.settings) and (contents.pins_space or not contents.is_short_of_space)
         is_paused = any(each.pauses_snapshots for each in self._handovers)
         if (is_due and not is_paused) or is_new_term or waiting:
             self._take_snapshot(waiting)
@@ -444,7 +444,13 @@ class Home:
             for hold in holds:
                 hold.note_taken(position, group.now)
 
-        group.take_snapshot(group.record.term, taken, is_routine=not holds and not self.is_operating)
+        pins_space = group.store.contents is not None and group.store.contents.pins_space
+        group.take_snapshot(
+            group.record.term,
+            taken,
+            is_routine=not holds and not self.is_operating,
+            may_use_reserve=pins_space or isinstance(self.operation, Handover),
+        )
 
     def _announce(self) -> None:
         """Tell the record and the newest snapshot to the nodes that lack them.
@@ -473,7 +479,8 @@ class Home:
 
     def _check_store(self) -> None:
         """Let the store grow in time, and notice when it fails. Both are less urgent while nothing is written."""
-        group, is_idle = self._group, self._schedule.is_idle and not self.data_failure()
+        group = self._group
+        is_idle = self._schedule.is_idle and not (self.data_failure() or group.store.space_error)
         group.writes.check(IDLE_CHECK_S if is_idle else CHECK_S)
         group.wake(next_renewal_at(group.now + IDLE_ADVANCE_S * is_idle))
         open_at = next_renewal_at(self._opened_at + IDLE_CHECK_S * is_idle)

@@ -4,8 +4,8 @@ The home first waits, because the fault may end, or appear on the holders too. I
 from a move in two ways. If it cannot stop the services, it closes their fence. If it has not stopped them or cannot
 store its state, it names no successor, and lets the holders take over. Until then it postpones their elections.
 
-A home whose data has failed takes no snapshot, and lets the holders take over at once. One whose engine returns keeps
-the group, unless a holder may have taken over.
+A home whose data has failed takes no snapshot, and lets the holders take over at once. One whose disk is full leaves
+only with its last writes. One whose engine or disk works again keeps the group, unless a holder may have taken over.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import Intent, Kind, Stage
-from gary.core.io.snapshot_requests import StartFromSnapshot
+from gary.core.io.snapshot_requests import StartFromSnapshot, TakeSnapshot
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.home.handover import (
-    RESIGN_AFTER_FAILED_START,
     RESIGN_WHILE_DOWN,
     RESIGN_WHILE_SERVING,
+    RESIGN_WITHOUT_LOSS,
     Handover,
     OnFailure,
 )
@@ -38,6 +38,8 @@ from gossip.backoff import Backoff
 
 NOTICE_S = 10.0
 """How long a fault must last. Half of it is enough if the engine answers and the services do not run."""
+FULL_NOTICE_S = 20.0
+"""How long a disk must stay full, and how long the host's checks get to notice that it has space again."""
 STOP_S = 12.0
 """How long the services may take to stop before their fence is closed."""
 TAKEOVER_S = 3 * WAIT_S
@@ -78,7 +80,7 @@ class Resignation:
         self._home = home
         self._attempt: _Attempt | None = None
         self._faulty_since: float | None = None
-        self._asked_at = self._ended_at = -math.inf
+        self._asked_at = self._ended_at = self._lacked_space_at = -math.inf
         self._pauses: dict[str, tuple[float, float]] = {}
         """The length and the end of the last pause, by cause. A new fault does not wait because of earlier ones."""
 
@@ -132,7 +134,7 @@ class Resignation:
         group, cause = self._group, attempt.cause.reason
         self._pauses = {each: last for each, last in self._pauses.items() if group.now < last[1] + PAUSE.max_s}
         pause_s = PAUSE.after(self._pauses[cause][0]) if cause in self._pauses else PAUSE.first_s
-        if not attempt.has_engine_returned:
+        if not attempt.has_recovered:
             self._pauses[cause] = pause_s, group.now + pause_s
         self._ended_at = group.now
         self._attempt = None
@@ -143,6 +145,7 @@ class Resignation:
         """Return this home's fitness according to its checks. It needs no image or capacity for what runs."""
         group, here = self._group, self._group.here
         obstacle = self._home.data_failure() or group.host_failure() or self._lease_error() or self._start_error()
+        obstacle = obstacle or group.store.space_error
         if not obstacle and not here.conditions.faults:
             return Fitness()
         return fitness_of(here, group.state, group.slots, here.node, SelfReport(obstacle=obstacle))
@@ -157,6 +160,10 @@ class Resignation:
     def is_engine_at_fault(self) -> bool:
         group = self._group
         return bool(group.host_failure()) and not (group.state_failure or self._home.data_failure())
+
+    def lacks_space(self) -> bool:
+        """Whether the agent or the services cannot write, although the data is intact."""
+        return bool(self._group.state_failure or self._group.store.space_error) and not self._home.data_failure()
 
     def has_lost_data(self) -> bool:
         """Whether the home cannot take another snapshot."""
@@ -176,6 +183,8 @@ class Resignation:
         if not cause.reason:
             self.forget_fault()
             return
+        if self.lacks_space():
+            self._lacked_space_at = group.now
         if self._faulty_since is None:
             self._faulty_since = group.now
             group.outbox.note_intent(Intent.MAY_RESIGN)  # The holders check whether they have the same fault.
@@ -188,6 +197,8 @@ class Resignation:
             # An attempt stops the services, so a cause that keeps returning is acted on less and less often.
             _, paused_until = self._pauses.get(cause.reason, (0.0, -math.inf))
             noticed_at = self._faulty_since + self._notice_s(is_start_failure=is_start_failure)
+            if self.can_hand_over() and not self.lacks_space():
+                noticed_at = max(noticed_at, self._lacked_space_at + FULL_NOTICE_S)
             is_due = group.is_due(max(noticed_at, rested_at, paused_until)) and not self._is_node_busy()
         # An operation or an exit that can still reach its end goes first.
         is_home_busy = (self._home.is_operating or group.is_exiting) and self.can_hand_over()
@@ -199,6 +210,8 @@ class Resignation:
         group = self._group
         if self.is_engine_at_fault() and group.is_running() and not group.here.engines.exited(group.deployment.id):
             return ENGINE_FAILOVER_S  # The engine may be restarting with live-restore, while the services work.
+        if self.lacks_space() and group.is_running():
+            return FULL_NOTICE_S
         if self.can_hand_over() and not is_start_failure and not group.is_running():
             return NOTICE_S / 2  # The services are down anyway, and a handover loses nothing.
         return NOTICE_S
@@ -210,7 +223,7 @@ class Resignation:
     def _begin(self, cause: Fitness, *, is_start_failure: bool) -> None:
         """Begin an attempt, unless it could only stop the services without another host continuing them."""
         group, home = self._group, self._home
-        # A running container is of no use if it keeps failing, is about to be fenced, or cannot write.
+        # A running container is of no use if it keeps failing, is about to be fenced, or has lost its data.
         is_serving = group.is_running() and not (is_start_failure or self._is_losing_lease() or home.data_failure())
         attempt = _Attempt(self, group, self._lease, home.add_hold, cause, is_serving, is_start_failure)
         if not attempt.successors():
@@ -220,6 +233,8 @@ class Resignation:
         else:
             if home.is_operating and not group.is_exiting:  # A shutdown continues if the attempt fails.
                 home.cancel_operations(cause.reason)
+            if self.lacks_space():
+                group.store.forget_failure(TakeSnapshot)  # The snapshots of a handover may use the reserve.
             home.interrupt_with(attempt)
             self._attempt, self.waiting = attempt, ""
             group.outbox.note_intent(Intent.MAY_RESIGN)  # Cancelling the operations has reset it.
@@ -248,7 +263,7 @@ class _Attempt(Handover):
         was_serving: bool,
         is_start_failure: bool,
     ) -> None:
-        when_down = RESIGN_AFTER_FAILED_START if is_start_failure else RESIGN_WHILE_DOWN
+        when_down = RESIGN_WITHOUT_LOSS if is_start_failure or resignation.lacks_space() else RESIGN_WHILE_DOWN
         super().__init__(group, add_hold, RESIGN_WHILE_SERVING if was_serving else when_down)
         self.cause = cause
         self.needs_fence = False
@@ -257,17 +272,19 @@ class _Attempt(Handover):
         self._was_serving = was_serving
         self._is_start_failure = is_start_failure
         self._is_engine_failure = resignation.is_engine_at_fault()
+        self._is_for_space = resignation.lacks_space()
         self._resigned_at = math.inf
 
     @property
-    def has_engine_returned(self) -> bool:
+    def has_recovered(self) -> bool:
         """Whether the attempt has lost its cause. After a commit, only a lease shows that no holder has taken over."""
         may_resume = self.phase is not Phase.COMMITTED or len(self._group.record.all_voters) > 1
-        return self._is_engine_failure and may_resume and self._resignation.can_hand_over()
+        has_space = self._is_for_space and not self._resignation.lacks_space()
+        return (self._is_engine_failure or has_space) and may_resume and self._resignation.can_hand_over()
 
     @property
     def stops_services(self) -> bool:
-        return super().stops_services and not self.has_engine_returned
+        return super().stops_services and not self.has_recovered
 
     def reason_to_stop(self) -> str:
         return f"stopped to continue on another host: {self.cause.reason}"
@@ -300,8 +317,10 @@ class _Attempt(Handover):
         return group.can_others_elect()
 
     def advance(self) -> None:
-        if self.has_engine_returned:
-            self._give_up("its container engine has returned")
+        if self.has_recovered:
+            self._give_up(
+                "its container engine has returned" if self._is_engine_failure else "its disk has space again"
+            )
         elif self.phase is Phase.COMMITTED:
             if self._group.is_due(self._resigned_at + TAKEOVER_S):
                 self._give_up("no holder has taken over")

@@ -107,6 +107,11 @@ class LocalStore:
     def has_live_data(self) -> bool:
         return self.contents is not None and self.contents.has_live_data
 
+    @property
+    def space_error(self) -> str:
+        """The message that the store is full, or an empty string."""
+        return self.contents.write_error if self.contents is not None and self.contents.is_full else ""
+
     def find(self, position: Position | None) -> Snapshot | None:
         return next((snapshot for snapshot in reversed(self.snapshots) if snapshot.position == position), None)
 

@@ -1,0 +1,121 @@
+"""On a full disk, a replicated service gets the same error as a plain container, and loses no acknowledged write."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from gary.core.failover.protocol import LEASE_S
+from tests.engines.engines import IMAGE
+from tests.engines.host_faults import full_disk
+from tests.engines.hosts import Cluster, Host, cluster
+from tests.engines.requirement import require_btrfs, require_engines
+
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
+
+NO_SPACE = "No space left on device"
+RESUME_S = 5.0
+TIMEOUT_S = 90.0
+# The log is in memory. It gets the number of each file that was synced, or the error.
+_WRITE = """
+until [ -e /dev/shm/log ]; do sleep 0.2; done
+n=0
+while sleep 0.2; do
+    if error=$(dd if=/dev/zero of=/data/$n bs=$0 count=1 conv=fsync 2>&1); then echo $n; n=$((n + 1))
+    else echo $error; fi >> /dev/shm/log
+done
+"""
+
+
+class Writer:
+    """Lets a container begin to write. Its log stays readable after it has stopped."""
+
+    def __init__(self, host: Host, container: str) -> None:
+        pid = host.engine.ask("GET", f"/containers/{container}/json")["State"]["Pid"]
+        self.root = host.engine.proc / str(pid) / "root"
+        self.log = (self.root / "dev/shm/log").open("a+")
+
+    def lines(self) -> list[str]:
+        self.log.seek(0)
+        return self.log.read().splitlines()
+
+    def synced(self) -> int:
+        return sum(map(str.isdigit, self.lines()))
+
+    def is_failing(self) -> bool:
+        return not any(map(str.isdigit, self.lines()[-10:] or ["0"]))
+
+
+class Scene:
+    def __init__(self, hosts: Cluster) -> None:
+        self.hosts = hosts
+        first, *_ = hosts.start_agents(3)
+        db = {"image": IMAGE, "command": ["sh", "-c", _WRITE.replace("$", "$$"), "4M"], "stop_signal": "SIGKILL"}
+        db |= {"volumes": ["data:/data"], "x-gary": {"replicate": True, "partition": "failover"}}
+        hosts.deploy(first, {"name": "shop", "services": {"db": db}, "volumes": {"data": {}}})
+        (self.home,) = (host for host in hosts.hosts if host.running())
+        plain = self.home.docker("run", "-d", "--network=none", "-v/data", IMAGE, "sh", "-c", _WRITE, "64k").strip()
+        self.service, self.control = Writer(self.home, self.home.running()[0].id), Writer(self.home, plain)
+        hosts.eventually(lambda: self.service.synced() > 30, TIMEOUT_S, "the service writes")
+
+    @contextmanager
+    def little_space(self) -> Iterator[None]:
+        """Leave the rest of the home's disk for the service to fill."""
+        filler = self.home.machine.outside(self.home.agent.directory) / "filler"
+        assert filler.parent.stat().st_dev != self.home.agent.log.stat().st_dev, "this is the machine's own disk"
+        with filler.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(filler).free - 300 * 10**6)
+        yield
+        filler.unlink()
+
+    def wait_until_full(self) -> None:
+        self.hosts.eventually(self.service.is_failing, TIMEOUT_S, "the service's writes fail")
+        self.hosts.eventually(lambda: "is full" in str(self.home.agent.run("status", "shop")), 10, "status says why")
+
+    def check_resumes(self, within_s: float = RESUME_S) -> None:
+        began_at, before = time.monotonic(), {each: each.synced() for each in (self.control, self.service)}
+        self.hosts.eventually(lambda: all(w.synced() > n for w, n in before.items()), within_s, "both write again")
+        print(f"resumed after {time.monotonic() - began_at:.1f} s")
+        running = self.home.running()
+        self.hosts.always(lambda: self.home.running() == running, LEASE_S, "the service stays")
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    require_engines()
+    require_btrfs()
+    with cluster(3, has_disks=True) as hosts:
+        made = Scene(hosts)
+        with made.service.log, made.control.log:
+            yield made
+            lines = made.service.lines() + made.control.lines()
+    assert not [line for line in lines if not line.isdigit() and NO_SPACE not in line]
+
+
+def test_a_service_that_has_filled_the_disk_resumes_when_it_gets_space(scene: Scene) -> None:
+    with scene.little_space():
+        scene.wait_until_full()
+    scene.check_resumes()
+
+
+def test_a_service_keeps_running_while_all_hosts_are_full(scene: Scene) -> None:
+    with ExitStack() as stack:
+        for host in scene.hosts.hosts:
+            stack.enter_context(full_disk(host))
+        scene.wait_until_full()
+        scene.hosts.always(lambda: bool(scene.home.running()), LEASE_S + 5, "the service runs")
+    scene.check_resumes()
+
+
+@pytest.mark.parametrize("is_filled_by_service", [True, False])
+def test_a_home_that_stays_full_hands_over_every_write(scene: Scene, is_filled_by_service: bool) -> None:
+    others = [host for host in scene.hosts.hosts if host is not scene.home]
+    with scene.little_space() if is_filled_by_service else full_disk(scene.home):
+        (new,) = scene.hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
+        files = new.docker("exec", new.running()[0].id, "find", "/data", "-size", "4096k").split()
+        assert len(files) >= scene.service.synced()
