@@ -382,8 +382,9 @@ END_RUN = Operation("end_run", _END_HANDLERS, f"{_POST}/run/end", Field("name", 
 # Moves of data
 
 RELEASE = Operation("release", {_ADMIN: "release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), ""))
-ACCEPT = Operation("accept", {_ADMIN: "accept:accept"}, f"{_POST}/accept", _SLOT, Field("empty", flag, False))
-ACCEPT_FINDINGS = Operation("accept_findings", {_MEMBER: "accept:accept_findings"}, "", *ACCEPT.fields)
+_ACCEPT = (_SLOT, Field("empty", flag, False))
+ACCEPT = Operation("accept", {_ADMIN: "accept:accept"}, f"{_POST}/accept", *_ACCEPT, Field("low_memory", flag, False))
+ACCEPT_FINDINGS = Operation("accept_findings", {_MEMBER: "accept:accept_findings"}, "", *_ACCEPT)
 MOVES = Operation("moves", {_VIEW: "moves:moves"}, f"{_GET}/moves")
 MOVE = Operation("move", {_DEPLOY: "moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN)
 CANCEL_MOVE = Operation("cancel_move", {_DEPLOY: "moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE)

@@ -18,6 +18,7 @@ class ProblemCode(StrEnum):
     REPLICA_FAILING = "replica_failing"
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
     REPLICA_UNPLACED = "replica_unplaced"
+    WAITING_FOR_MEMORY = "waiting_for_memory"
     REPLICAS_NOT_SPREAD = "replicas_not_spread"
     DEPENDS_ON_ZONE = "depends_on_zone"
     DATA_NOT_SERVED = "data_not_served"

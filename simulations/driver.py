@@ -58,6 +58,7 @@ from gary.core.io.io_requests import (
     RequestIo,
     SendJoinRequest,
     ServeSockets,
+    SetOomVictims,
     UsageSeen,
     VolumesSeen,
     WatchPaths,
@@ -564,6 +565,9 @@ class Driver:
                 self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
             case FindOutsideWrites(ignored=ignored):
                 self._answer(host, life, INSPECT_S, number, sorted({*host.outside_writes} - {*ignored}))
+            case SetOomVictims(containers=containers):
+                host.oom_victims.update(containers)
+                self._answer(host, life, INSPECT_S, number, None)
             case MeasureLogs():
                 self._answer(host, life, INSPECT_S, number, {})
             case RemoveVolume():

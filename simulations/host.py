@@ -69,6 +69,7 @@ class Host:
 
     - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
     - ``outside_writes``: the directories outside their mounts in which its containers keep changing files.
+    - ``oom_victims``: whether the agent has made each container the first victim when memory runs out.
     - ``canary_error``: why the canary fails even while other containers start.
     - ``findings``: the error that each periodic check of the daemon would find now.
     - ``engine_error_chance``: the probability of a false response.
@@ -124,6 +125,7 @@ class Host:
     backup: MemoryStorage | None = None
     engine_hangs: bool = False
     canary_error: str = ""
+    oom_victims: dict[str, bool] = field(default_factory=dict)
     outside_writes: tuple[str, ...] = ()
     findings: dict[HostFault, str] = field(default_factory=dict)
     engine_error_chance: float = 0.0

@@ -15,6 +15,7 @@ from gary.core.host.capabilities import Capabilities, capabilities_of
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.host.host_policy import SERVICES, Policy
+from gary.core.host.memory_room import MemoryRoom, MemorySample
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile, encode_profile
 from gary.core.reservations import HeldDeployment, Reservations
@@ -103,6 +104,8 @@ class Advertising:
         self.is_shutting_down = False
         self.is_leaving = False
         self.reservations = Reservations(deployments)
+        self.memory_sample: MemorySample | None = None
+        self._published_memory: MemoryRoom | None = None
         self._clock = clock
         self._has_unmoved = has_unmoved
         self._drain_timer = 0
@@ -157,7 +160,19 @@ class Advertising:
             accepting=not self.is_draining,
             abilities=self.abilities(),
             policy=self._settings.policy,
+            memory=self._memory(),
         )
+
+    def _memory(self) -> MemoryRoom | None:
+        if (sample := self.memory_sample) is None:
+            return None
+        measured = MemoryRoom(sample.total_bytes, sample.available_bytes, 0, sample.free_swap_bytes)
+        return measured.after(self.reservations.total().arriving)
+
+    def has_memory_changed(self) -> bool:
+        """Whether the host's free memory is far enough from the published figure to replace it."""
+        published, memory = self._published_memory, self._memory()
+        return not published.is_close_to(memory) if published and memory else published != memory
 
     def objection(self, service: Service) -> str:
         """Return why this node cannot run ``service`` regardless of free capacity, or an empty string if it can."""
@@ -183,6 +198,8 @@ class Advertising:
 
     def profile(self) -> Profile:
         room = self.room()
+        if room.memory is not None and not self.has_memory_changed():
+            room = replace(room, memory=self._published_memory)
         cpus, memory = self._engines.capacity(self._engines.names)
         return Profile(
             name=self._settings.name,
@@ -213,7 +230,9 @@ class Advertising:
 
     def publish(self) -> None:
         """Publish this node's advertisement to the cluster if it has changed."""
-        advertisement = Advertisement(tuple(sorted(self._deployments)), encode_profile(self.profile()))
+        profile = self.profile()
+        self._published_memory = profile.room.memory
+        advertisement = Advertisement(tuple(sorted(self._deployments)), encode_profile(profile))
         if advertisement != self._published:
             self._published = advertisement
             self._publish(advertisement)

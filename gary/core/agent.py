@@ -10,6 +10,7 @@ Inputs are dispatched as follows:
 - ``persisted``, ``persist_failed``: to the ``WriteQueue`` of the node or of the deployment that wrote.
 - ``observed``, ``programs_seen``, ``programs_exited``, ``operated``: to ``Engines``, then to the ``Deployment``.
 - ``host_checked``, ``write_hangs``, ``start_is_slow``: to ``Conditions``, directly or through ``host_checks``.
+- ``memory_measured``: to ``Advertising``, and to the ``ReplicaMemory`` of each deployment.
 - ``command``, ``cancel``, ``reader_lags``, ``reader_caught_up``: to ``Commands``.
 - ``logged``: to the command that requested the logs, or else to ``Failures``.
 - ``answered``: to the callback registered with ``IoRequests``, which may resume a task.
@@ -30,6 +31,7 @@ from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import Boot
 from gary.core.clones.location import read_location
 from gary.core.clones.original_watch import OriginalWatch
+from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.pending_deploy import pending_deploy_in
 from gary.core.deployments.documents.state import PromiseState, State
@@ -37,6 +39,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
 from gary.core.host.engines import PendingOperation
+from gary.core.host.memory_room import MemorySample
 from gary.core.host_shutdown import HostShutdown
 from gary.core.io.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.node import Node
@@ -280,6 +283,24 @@ class Agent:
     def overload_seen(self, overload: Overload, now: float) -> list[Effect]:
         self.here.clock.now = now
         self.here.conditions.report_overload(overload)
+        return self._finish()
+
+    def memory_measured(self, sample: MemorySample | None, now: float) -> list[Effect]:
+        """Handle a measurement of the host's memory. None means that it has failed."""
+        here = self.here
+        here.clock.now = now
+        if self._full_disk.reason:
+            return self._finish()
+        here.advertising.memory_sample = sample
+        if sample is not None:
+            for deployment in here.deployments.values():
+                deployment.memory.measured(sample)
+        if here.engines.answering() and here.advertising.has_memory_changed():
+            here.advertising.publish()
+            here.members_changed(here.node, NodeChange.CAPACITY)
+            for id, deployment in here.deployments.items():
+                if deployment.state.memory_use:
+                    here.replicator.look_soon(id)
         return self._finish()
 
     def subnets_changed(self, subnets: tuple[str, ...], now: float) -> list[Effect]:

@@ -506,7 +506,7 @@ class Cluster:
 
 def _features(profile: Profile) -> tuple[object, ...]:
     """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
-    room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0)
+    room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0, memory=None)
     return (
         room,
         profile.reads,

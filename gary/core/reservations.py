@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from gary.core.deployments.documents.state import State
+from gary.core.host.memory_room import NO_NEED, MemoryNeed, combined
 from gary.core.host.resources import Requirement
 from gary.identity import DeploymentId
 
@@ -27,6 +28,8 @@ class Reserved:
     cpus: float = 0.0
     memory_bytes: int = 0
     ports: frozenset[tuple[int, str]] = frozenset()
+    arriving: MemoryNeed = NO_NEED
+    """What the replicas may take beyond the last measurement of the host."""
 
 
 class Reservations:
@@ -56,5 +59,6 @@ class Reservations:
                 sum(needed.cpus for needed in replicas),
                 sum(needed.memory_bytes for needed in replicas),
                 frozenset(port for needed in replicas for port in needed.ports),
+                combined(needed.memory for needed in replicas),
             )
         return self._total

@@ -33,6 +33,7 @@ from gary.config import AgentConfig, content_ports, local_address, with_bind
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.clones.location import LocationRecord, read_location
+from gary.core.host.memory_room import MemorySample
 from gary.core.io.effects import (
     Alarm,
     CreateContainer,
@@ -285,6 +286,7 @@ class Daemon:
                 self._exits[name] = ExitWatch(runtime, partial(self._report_exits, name))
                 self._spawn(self._exits[name].run())
         self._spawn(self._do_periodic_work())
+        self._spawn(self._io.resources.memory.run(self._report_memory))
         self._spawn(watch_subnets(subnets, self._report_subnets))
         self._spawn(self._restart_at_new_address(self._agent, record))
         if self._network is not None:
@@ -627,6 +629,7 @@ class Daemon:
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
                     self._listings[effect.runtime].record(container_id, None)
+                    self._io.resources.memory.check()
         except RuntimeFailure as error:
             reason = str(error)
         finally:
@@ -688,6 +691,7 @@ class Daemon:
             self._spawn(self._overloads.check_memory())
             await asyncio.sleep(TRIM_INTERVAL_S)
             self._own_memory.trim()
+            self._io.resources.memory.check()
             for watch in watches:
                 watch.check()
 
@@ -696,6 +700,9 @@ class Daemon:
 
     def _report_overload(self, overload: Overload) -> None:
         self._enqueue(lambda agent, now: agent.overload_seen(overload, now))
+
+    def _report_memory(self, sample: MemorySample | None) -> None:
+        self._enqueue(lambda agent, now: agent.memory_measured(sample, now))
 
     def _report_hung_write(self) -> None:
         self._enqueue(lambda agent, now: agent.write_hangs(f"a write has not finished in {WRITE_S_MAX:g} s", now))

@@ -47,6 +47,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "ListVolumes": "resources.list_volumes",
     "RemoveVolume": "resources.remove_volume",
     "MeasureUsage": "resources.measure_usage",
+    "SetOomVictims": "resources.memory.set_victims",
     "MeasureLogs": "resources.measure_logs",
     "FindOutsideWrites": "resources.find_outside_writes",
     "FreezeContainer": "resources.freeze",

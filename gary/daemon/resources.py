@@ -22,6 +22,7 @@ from gary.core.io.io_requests import (
 )
 from gary.daemon.host_diagnostics import inspect_disk
 from gary.daemon.io_failures import fails_with
+from gary.daemon.memory_watch import MemoryWatch
 from gary.daemon.usage import measure_usage
 from gary.identity import NodeId
 from gary.runtime.base import (
@@ -40,6 +41,7 @@ _handler = fails_with(RuntimeFailure)
 
 class HostResources:
     def __init__(self, node: NodeId, state_dir: Path, runtimes: Mapping[str, ContainerRuntime]) -> None:
+        self.memory = MemoryWatch(runtimes)
         self._node = node
         self._state_dir = state_dir
         self._runtimes = runtimes

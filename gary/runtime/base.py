@@ -459,6 +459,17 @@ class ProgramRuntime(Protocol):
 
 
 @runtime_checkable
+class LocalRuntime(Protocol):
+    """Optional interface for a runtime whose processes the agent can measure. Test for it with ``isinstance``."""
+
+    async def main_processes(self, container_ids: Collection[str] | None = None) -> Mapping[str, int]:
+        """Return the pid on the agent's host of each of these containers, or of all. Must not call the engine.
+
+        Omits containers that are not running, or that it cannot see. Raises ``RuntimeFailure``.
+        """
+
+
+@runtime_checkable
 class FreezingRuntime(Protocol):
     """Optional interface for a runtime that can freeze a container's processes. Test for it with ``isinstance``.
 

@@ -702,6 +702,12 @@ class DockerRuntime:
         is_new = container.state is ContainerState.CREATED
         return is_new and any(mounted.get(target, name) != name for target, name in left.items())
 
+    async def main_processes(self, container_ids: Collection[str] | None = None) -> Mapping[str, int]:
+        pids = {id: each.pid for id, each in self._details.items() if container_ids is None or id in container_ids}
+        if not pids:
+            return {}
+        return await asyncio.to_thread(lambda: {id: p for id, p in pids.items() if is_in_container(p, id, self._proc)})
+
     async def living(self) -> Collection[str]:
         return [id for id, detail in self._details.items() if is_in_container(detail.pid, id, self._proc)]
 

@@ -67,6 +67,8 @@ class ProcessRuntime:
     def __init__(self, directory: str | Path) -> None:
         self._records = Records(Path(directory).absolute())
         self._monitors: dict[str, asyncio.Task[None]] = {}
+        self._leaders: dict[str, int] = {}
+        """The pid of each running container's main process."""
         self._settled: set[str] = set()
         self._stops: dict[str, asyncio.Task[None]] = {}
         self._stepping = asyncio.Lock()
@@ -188,6 +190,9 @@ class ProcessRuntime:
             if is_over:
                 return
             await asyncio.sleep(FOLLOW_INTERVAL_S)
+
+    async def main_processes(self, container_ids: Collection[str] | None = None) -> Mapping[str, int]:
+        return {id: pid for id, pid in self._leaders.items() if container_ids is None or id in container_ids}
 
     async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
         seen = self._refresh(lambda record: record.id in container_ids)
@@ -368,6 +373,7 @@ class ProcessRuntime:
         if record.id not in self._monitors:
             monitor = asyncio.create_task(self._monitor(record, run))
             self._monitors[record.id] = monitor
+            self._leaders[record.id] = run.process.pid
             monitor.add_done_callback(lambda _: self._monitors.pop(record.id, None))
 
     async def _monitor(self, record: Record, run: Run) -> None:
@@ -378,6 +384,7 @@ class ProcessRuntime:
         try:
             await linux_processes.wait_for_exit(run.process)
         finally:
+            self._leaders.pop(record.id, None)
             checks.cancel()
             await asyncio.wait([checks])
         linux_processes.reap(run.process)

@@ -386,6 +386,7 @@ class _Clock(_Collaborator):
 
 class _Advertising(_Collaborator):
     reservations = Reservations({})
+    memory_sample = None
     publish_soon = staticmethod(lambda: None)
     objection = staticmethod(lambda service: "")
 

@@ -33,7 +33,8 @@ def rebalance(
     """Spread stateless replicas over the nodes again, one at a time.
 
     Use it after a node has returned or joined. It also moves the replicas whose node no longer satisfies their
-    placement constraints. Each replacement is healthy before the old container stops. Stateful replicas stay.
+    placement constraints, and large replicas to hosts with more free memory. Each replacement is healthy before the
+    old container stops. Stateful replicas stay.
     """
     agent, problems = client(context), list[str]()
     names = applications(agent) if app is None else [app.lower()]

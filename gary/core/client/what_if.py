@@ -7,14 +7,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any
 
-from gary.core.client.what_if_capacity import Demand, free_on, needs_of
+from gary.core.client.what_if_capacity import MEASURED, Demand, free_on, needs_of
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.placement import NodeSize, Vacancy, after, distribute, requirement
 from gary.core.host.capabilities import Capabilities
+from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, MemoryRoom, combined
 from gary.core.host.resources import ZONE, AvailableResources
 from gary.core.replication.prediction import Copy, Fate, GroupFacts, Obstacle, fate_of
 from gary.identity import NodeId, Slot, service_of, slot_order
@@ -124,7 +125,18 @@ def _room(node: Json, published: Collection[tuple[int, str]]) -> AvailableResour
         frozenset((int(number), protocol) for number, _, protocol in ports).union(published),
         node["accepting"],
         Capabilities(node["platform"], labels=tuple(node["engine_labels"].items())),
+        memory=measured_memory(node),
     )
+
+
+def measured_memory(node: Json) -> MemoryRoom | None:
+    found = node.get("measured_memory")  # Gary 0.16 does not send it.
+    return MemoryRoom(*(found[each.name] for each in fields(MemoryRoom))) if found else None
+
+
+def memory_of(slot: Json) -> MemoryNeed:
+    found = slot.get("memory")  # Gary 0.16 does not send it.
+    return MemoryNeed(*(found[name] for name in MemoryNeed._fields)) if found else NO_NEED
 
 
 def _fitness(found: Json | None) -> Fitness:
@@ -167,6 +179,7 @@ class _Application:
         self._unwritable = facts.get("unwritable", ())  # Gary 0.16 does not send them.
         self._members = [node for node in facts["members"] if node in rooms]
         self._kept = Counter((row["node"], service_of(row["slot"])) for row in facts["slots"])
+        self._fates: dict[Slot, Fate] = {}
         self.needs: dict[Slot, Counter[str]] = {}
 
     def checked(self, prediction: Prediction, demand: Demand, free: Mapping[NodeId, Mapping[str, int]]) -> Prediction:
@@ -174,14 +187,16 @@ class _Application:
         if not prediction.to:
             return prediction
         row, name = self._rows[prediction.slot], service_of(prediction.slot)
-        if any(prediction.slot in group["slots"] for group in self._facts["groups"]):
-            # A full holder still takes over, but it cannot share a host port.
+        if group := next((each for each in self._facts["groups"] if prediction.slot in each["slots"]), None):
+            # A holder takes over whatever it has reserved, but it cannot share a host port or exhaust its memory.
             ports = dict.fromkeys((str(tuple(port)) for port in self._services[name]["host_ports"]), 1)
             holders = [free[node] for node in self._holders(prediction.slot)]
             if holders and not any(ports.keys().isdisjoint(each) for each in holders):
                 reason = "its host port is in use on every host with a copy"
                 return Prediction(self._name, prediction.slot, Outcome.DOES_NOT_FIT, reason)
             is_sure = all(demand.leaves_room(ports, [each]) for each in holders)
+            if size_bytes := sum(self.needs[slot][MEASURED] for slot in group["slots"] if slot in self.needs):
+                is_sure &= demand.leaves_room({MEASURED: size_bytes}, holders)
         else:
             slots = [s for s in self.needs if self._rows[s]["group"] == row["group"]] if row["group"] else [row["slot"]]
             unsuitable = {node for slot in slots for node in self._vacancy(self._rows[slot]).unconnected}
@@ -241,11 +256,26 @@ class _Application:
             yield from self._placed(stateless)
 
     def _fate(self, group: Json) -> Fate:
-        copies = [Copy(c["node"], c["age_s"], c["is_recent"], _fitness_of_copy(c)) for c in group["copies"]]
+        """Decide once for each group, before its replicas take memory from their new host."""
+        if (first := group["slots"][0]) not in self._fates:
+            self._fates[first] = fate_of(self._group_facts(group), self._rooms)
+        return self._fates[first]
+
+    def _has_able_holder(self, group: Json) -> bool:
+        return any(c["node"] in self._rooms and _fitness_of_copy(c).grade < Grade.UNABLE for c in group["copies"])
+
+    def _group_facts(self, group: Json) -> GroupFacts:
+        needs = (memory_of(self._rows[slot]) for slot in group["slots"] if slot in self._rows)
+        need = combined(each for each in needs if each.must_fit)
+
+        def fitness(copy: Json) -> Fitness:
+            is_short = copy["node"] in self._rooms and self._rooms[copy["node"]].is_exhausted_by(need)
+            return Fitness(Grade.UNABLE, EXHAUSTED) if is_short else _fitness_of_copy(copy)
+
+        copies = [Copy(c["node"], c["age_s"], c["is_recent"], fitness(c)) for c in group["copies"]]
         mode, voters = Partition(group["mode"]), tuple(map(frozenset, group["voters"]))
         uncopied, deposed = group.get("uncopied", ""), group.get("deposed", ())
-        facts = GroupFacts(mode, group["home"], voters, copies, uncopied, self._unwritable, deposed)
-        return fate_of(facts, self._rooms)
+        return GroupFacts(mode, group["home"], voters, copies, uncopied, self._unwritable, deposed)
 
     def _of_replicated(self, slot: Slot, group: Json) -> Prediction:
         obstacle, best, newest = self._fate(group)
@@ -255,11 +285,13 @@ class _Application:
             reason = group["uncopied"] if obstacle is Obstacle.UNCOPIED else obstacle.value
             if best and obstacle is Obstacle.NO_ABLE_HOLDER:
                 reason += f"; {self._rooms[best.node].name}: {best.fitness.reason}"
+                if self._has_able_holder(group):  # Another replica has taken its memory, but may come later.
+                    self._note_needs(slot)
             return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", age_s, _REMEDIES[obstacle])
         self._note_needs(slot)
         if best is None or newest is None:
             return Prediction(self._name, slot, Outcome.MOVES, "its data has just moved there", group["home"])
-        self._occupy(best.node, self._service(slot))
+        self._occupy(best.node, slot)
         fault = best.fitness.reason if best.fitness.grade is Grade.FAULTY else ""
         if not has_data:
             return Prediction(self._name, slot, Outcome.MOVES, _joined(NO_DATA, fault), best.node)
@@ -278,7 +310,7 @@ class _Application:
         for row in rows:
             self._note_needs(row["slot"])
             if target := targets.get(slot := row["slot"]):
-                self._occupy(target, vacancies[slot].service)
+                self._occupy(target, slot)
                 fault = fault_on(target, self._services[service_of(slot)]).reason
                 notes = "it starts with empty volumes" if row["has_data"] else "", fault
                 yield Prediction(self._name, slot, Outcome.MOVES, _joined(*notes), target)
@@ -289,8 +321,8 @@ class _Application:
     def _vacancy(self, row: Json) -> Vacancy:
         unsuitable = self._services[service_of(row["slot"])]["unsuitable"]
         reasons = {node: reason for reason, nodes in unsuitable.items() for node in nodes}
-        places = frozenset(row["places"])
-        return Vacancy(row["slot"], self._service(row["slot"]), places=places, group=row["group"], unconnected=reasons)
+        slot, places = row["slot"], frozenset(row["places"])
+        return Vacancy(slot, self._service(slot), frozenset(), places, row["group"], reasons, memory_of(row))
 
     def _service(self, slot: Slot) -> Service:
         """Return a service that needs the same capacity as that of ``slot``."""
@@ -305,7 +337,10 @@ class _Application:
         )
 
     def _note_needs(self, slot: Slot) -> None:
-        self.needs[slot] = needs_of(self._service(slot), f"{self._name}/{service_of(slot)}")
+        self.needs[slot] = needs_of(
+            self._service(slot), f"{self._name}/{service_of(slot)}", memory_of(self._rows[slot])
+        )
 
-    def _occupy(self, node: NodeId, service: Service) -> None:
-        self._rooms[node] = after(self._rooms[node], requirement(service))
+    def _occupy(self, node: NodeId, slot: Slot) -> None:
+        needed = requirement(self._service(slot)).using(memory_of(self._rows[slot]))
+        self._rooms[node] = after(self._rooms[node], needed)

@@ -5,28 +5,33 @@ Applications do not coordinate, so one placement that fits does not show that th
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from gary.core.deployments.scheduling.placement import requirement
+from gary.core.host.memory_room import MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.spec import Service
 
 Amounts = Mapping[str, int]
 """By the name of a resource. Each host port is one, and so are a service's places on a node."""
+MEASURED = "measured memory"
 
 
-def needs_of(service: Service, places: str) -> Counter[str]:
+def needs_of(service: Service, places: str, memory: MemoryNeed) -> Counter[str]:
     """Return what one replica takes. ``places`` names the resource for its limit of replicas per node."""
     needed = requirement(service)
     amounts = Counter(millicpus=round(1000 * needed.cpus), memory=needed.memory_bytes, containers=1)
     amounts.update([places] if service.replicas_per_node_max and not needed.ports else map(str, needed.ports))
+    amounts[MEASURED] = memory.expected_bytes if memory.must_fit else 0
     return +amounts
 
 
 def free_on(room: AvailableResources) -> dict[str, int]:
     """Return what a node has free. It has one of each resource that is not listed."""
     amounts = {"millicpus": round(1000 * room.free_cpus), "memory": room.free_memory_bytes}
+    amounts[MEASURED] = room.memory.usable_bytes if room.memory else sys.maxsize
     return amounts | {"containers": room.free_containers} | dict.fromkeys(map(str, room.ports), 0)
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from typing import NamedTuple
 
-from gary.core.client.what_if import Json, Outcome, live_nodes, predict, zones
+from gary.core.client.what_if import Json, Outcome, live_nodes, measured_memory, memory_of, predict, zones
 from gary.core.replication.prediction import planned_group
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Partition
@@ -52,12 +53,15 @@ def _with_arrivals(
 ) -> list[Json]:
     rows = {node["node"]: dict(node) for node in nodes}
     services = {(facts["name"], each["name"]): each for facts in applications for each in facts["services"]}
+    slots = {(facts["name"], each["slot"]): each for facts in applications for each in facts["slots"]}
     for (name, slot), target in targets.items():
         if row := rows.get(target):
             service = services[name, service_of(slot)]
             row["containers"] += 1
             row["cpus_reserved"] += service["cpus"]
             row["memory_reserved_bytes"] += service["memory_bytes"]
+            if memory := measured_memory(row):
+                row["measured_memory"] = asdict(memory.after(memory_of(slots[name, slot])))
     return [*rows.values()]
 
 

@@ -1,9 +1,11 @@
-"""Handles ``gary accept``, which ends the problems about missing, replaced or abandoned data of a service."""
+"""Handles ``gary accept``, which ends the problems about missing, replaced or abandoned data, or low memory."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary import operations as ops
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command, Json, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import forward
@@ -11,8 +13,10 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.data_places import where
+from gary.core.deployments.data.home_nodes import slots_on_same_host
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
+from gary.identity import Slot
 from gary.problem_codes import ProblemCode
 
 
@@ -22,6 +26,8 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
     state, names = deployment.state, here.cluster.display_name
     service, _, replica = command["slot"].partition("/")
     slot = find_slot(state, deployment.view(), names, service, replica)
+    if command.has_flag("low_memory"):
+        return await _accept_low_memory(here, command, deployment, slot)
     reporting = (each.node for each in state.data_findings if each.slot == slot)
     nodes = (*reporting, *where(state, slot), *(each.node for each in state.active_promises.get(slot, ())))
     if not nodes:
@@ -32,6 +38,24 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
     arguments = {"slot": slot, "empty": command.has_flag("empty")}
     hint = f"check that {names(node)} runs Gary 0.17.0 or later"
     return await forward(here, deployment, node, ops.ACCEPT_FINDINGS, arguments, hint)
+
+
+async def _accept_low_memory(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:
+    """Let the slot, and those that run with it, start on their next host however little memory that has."""
+    if command.has_flag("empty"):
+        message = "cannot accept missing data and low memory at once"
+        raise CommandError(ErrorCode.BAD_REQUEST, message, "use --empty and --low-memory in separate commands")
+    state, draft = deployment.state, deployment.document.draft()
+    records = [*filter(None, map(state.memory_use.get, sorted({slot, *slots_on_same_host(state, slot)})))]
+    if not records:
+        message = f"cannot accept low memory for {slot}: it is small or has not run yet, so it never waits for that"
+        raise CommandError(ErrorCode.CONFLICT, message, "'gary status' says why a replica does not start")
+    for record in records:
+        draft.record_memory(replace(record, turn=record.turn + 1, is_waived=True))
+    await save(here, command, deployment, draft)
+    cause = f"{slot} may start on its next host even if that has too little free memory"
+    here.events.tell("problem", f"accepted by an operator: {cause}", deployment=deployment.name, slot=slot)
+    return _reply(here, slot, [(ProblemCode.WAITING_FOR_MEMORY, cause)])
 
 
 async def accept_findings(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
@@ -47,9 +71,13 @@ async def accept_findings(here: CommandedNode, command: Command, deployment: Dep
     gate.accept(services)
     for each in accepted:
         here.events.tell("volumes", f"accepted by an operator: {each.cause}", deployment=deployment.name, slot=slot)
+    return _reply(here, slot, [(each.code, each.cause) for each in accepted])
+
+
+def _reply(here: CommandedNode, slot: Slot, accepted: list[tuple[str, str]]) -> Json:
     return {
         "slot": slot,
         "node": here.node,
         "node_name": here.cluster.display_name(here.node),
-        "accepted": [{"code": str(each.code), "cause": each.cause} for each in accepted],
+        "accepted": [{"code": str(code), "cause": cause} for code, cause in accepted],
     }

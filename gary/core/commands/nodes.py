@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
+
 from gary import formats
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -79,6 +81,7 @@ def _describe(here: CommandedNode, member: Member, problems: list[Json]) -> Json
         "containers_max": 0 if profile is None else profile.containers_max,
         "cpus_reserved": used.cpus,
         "memory_reserved_bytes": used.memory_bytes,
+        "measured_memory": asdict(room.memory) if room and room.memory else None,
         "private_networks": profile is not None and profile.tunnel_port > 0,
         "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
         "deployments": 0 if advertisement is None else len(advertisement.names),

@@ -25,9 +25,11 @@ from gary.core.deployments.networks.address_holders import holder_of, host_fitne
 from gary.core.deployments.scheduling.assignment import assignment_of, current_assignments, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Fitness, Grade
+from gary.core.deployments.scheduling.memory_needs import memory_need
 from gary.core.deployments.scheduling.placement import per_node_max, refusal, requirement
 from gary.core.deployments.scheduling.suitability import fault_fitness, incompatibility
 from gary.core.failover.protocol import reaches_minimum
+from gary.core.host.memory_room import MemoryNeed
 from gary.identity import NodeId, service_of
 from gary.spec import Mode, Partition, Service, sources
 from gary.spec.floating_addresses import needs_local_replica
@@ -133,6 +135,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
             "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
             "has_data": holder.has_anonymous_data or bool(sources(service)) or slot in state.bound_by_adoption,
+            "memory": _memory(memory_need(state, slot)),
         }
 
 
@@ -142,6 +145,10 @@ def _stopped_slots(state: State, view: ClusterView) -> Iterator[Json]:
         service, node = state.services.get(service_of(slot)), data.node
         if service and is_stopped(service) and service.replicate is None and node in view.alive:
             yield {"slot": slot, "node": node, "group": "", "network_owner": "", "places": [node], "has_data": True}
+
+
+def _memory(need: MemoryNeed) -> Json:
+    return {**need._asdict(), "own_hosts": list(need.own_hosts)}
 
 
 def _fitness(fitness: Fitness) -> Json:

@@ -53,7 +53,9 @@ def _problems(here: CommandedNode, deployment: Deployment, surveys: Sequence[Sur
     groups = [*map(GroupJson(here, deployment).health, surveys)] if surveys else here.replicator.health(deployment.id)
     view = deployment.view()
     plan = partial(advertised_relocations, here.cluster, here.networks, state, view)
-    return problems(state, view, here.cluster.paths, names, here.clock.wall_s(), suspects, groups, plan)
+    return problems(
+        state, view, here.cluster.paths, names, here.clock.wall_s(), suspects, groups, plan, here.cluster.room
+    )
 
 
 def host_problem_rows(here: CommandedNode) -> list[Json]:

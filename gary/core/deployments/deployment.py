@@ -18,6 +18,7 @@ from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.connection_draining import Drains, Wait
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.removal import Removal, StopOrder
+from gary.core.deployments.containers.replica_memory import ReplicaMemory
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.data.data_check import unheard_owners
@@ -93,6 +94,7 @@ class Deployment:
             id, here, self.replication, self._drains, self._renumbering
         )
         self.handover = self.slot_supervisor.handover
+        self.memory = ReplicaMemory(id, here, self.replication, self.view, self.slot_supervisor.admission.newcomers)
         self.departure = Departure(id, here, self.replication, self.slot_supervisor, self.view)
         self.inviter = Inviter(id, here, self.replication, self.departure, self.view, self.evaluate)
         self._node = here
@@ -354,6 +356,7 @@ class Deployment:
             self.data_gate.advance(wake_up)
             self._findings.publish(self.data_gate.findings)
             self._reconcile(self.state, now, wake_up)
+            self.memory.follow_containers()
             if self._deploys.roll_back(now):
                 wake_up.by(now)
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
@@ -483,8 +486,8 @@ class Deployment:
 
     def requirements(self) -> list[Requirement]:
         """Return the resources that each of this node's slots needs."""
-        services = map(self.state.promised, self.state.promises_of(self._node.node))
-        return [requirement(service) for service in services if service is not None]
+        services = ((own, self.state.promised(own)) for own in self.state.promises_of(self._node.node))
+        return [requirement(each).using(self.memory.arriving(own)) for own, each in services if each is not None]
 
     def situation(self) -> dict[Slot, SlotAssignment]:
         return current_assignments(self.state, self.view())

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import SERVICES, HostUse, Policy
+from gary.core.host.memory_room import NO_NEED, MemoryNeed, MemoryRoom
 from gary.identity import NodeId
 from gary.spec import Constraint, RuntimeName
 
@@ -20,6 +21,7 @@ class Requirement:
 
     ``platforms``: the node must support one of them; empty means any. ``image_platforms``: the same, but only if the
     node runs the pinned image. ``addresses``: the floating addresses in whose subnets the host must be.
+    ``memory_bytes`` is what the replica reserves, and ``memory`` what it really uses.
     """
 
     runtime: RuntimeName
@@ -34,6 +36,10 @@ class Requirement:
     use: HostUse = field(default_factory=HostUse)
     image_platforms: frozenset[str] = frozenset()
     addresses: tuple[str, ...] = ()
+    memory: MemoryNeed = NO_NEED
+
+    def using(self, memory: MemoryNeed) -> Requirement:
+        return self if memory == self.memory else replace(self, memory=memory)
 
     def shown(self) -> Requirement:
         """Return the part of the requirement that is sent to other nodes. The sender checks the rest against their
@@ -44,7 +50,10 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class AvailableResources:
-    """A node's free capacity, labels and features. ``free_*`` excludes reserved resources; ``ports`` are in use."""
+    """A node's free capacity, labels and features. ``free_*`` excludes reserved resources; ``ports`` are in use.
+
+    ``memory``: what the host really has free. It is None until that is measured, and before Gary 0.17.
+    """
 
     node: NodeId
     name: str = ""
@@ -57,6 +66,13 @@ class AvailableResources:
     accepting: bool = True
     abilities: Capabilities = field(default_factory=Capabilities)
     policy: Policy = field(default_factory=Policy)
+    memory: MemoryRoom | None = None
+
+    def is_exhausted_by(self, need: MemoryNeed) -> bool:
+        """Whether a replica with ``need`` must wait rather than start on this node."""
+        return (
+            self.memory is not None and need.must_fit_on(self.node) and need.expected_bytes > self.memory.usable_bytes
+        )
 
     @property
     def zone(self) -> str:

@@ -161,6 +161,13 @@ class MeasureLogs(IoRequest[Mapping[str, int | None]]):
 
 
 @dataclass(frozen=True, slots=True)
+class SetOomVictims(IoRequest[None]):
+    """Request to make each container the kernel's first victim when memory runs out (True), or to undo that."""
+
+    containers: Mapping[str, bool]
+
+
+@dataclass(frozen=True, slots=True)
 class FindOutsideWrites(IoRequest[Sequence[str]]):
     """Request for the directories outside a container's mounts in which files have changed in the last ``within_s``."""
 

@@ -16,6 +16,7 @@ import msgpack
 
 from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import Policy
+from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.errors import GaryError
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id
@@ -391,11 +392,11 @@ def encode_resources(room: AvailableResources) -> list[Any]:
         room.free_containers,
         [list(port) for port in sorted(room.ports)],
         room.accepting,
-        *_later_room_fields(room.abilities, room.policy),
+        *_later_room_fields(room.abilities, room.policy, room.memory),
     ]
 
 
-def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
+def _later_room_fields(abilities: Capabilities, policy: Policy, memory: MemoryRoom | None) -> list[Any]:
     """Return the resource fields added after Gary 0.1, without trailing empty ones."""
     fields: list[Any] = [
         abilities.platform,
@@ -404,6 +405,7 @@ def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
         [list(label) for label in abilities.labels],
         *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets, policy.allowed_resources)),
         list(abilities.subnets),
+        memory and [memory.total_bytes, memory.free_bytes, memory.guessed_bytes, memory.free_swap_bytes],
     ]
     while fields and not fields[-1]:
         fields.pop()
@@ -435,6 +437,7 @@ def decode_resources(fields: Any) -> AvailableResources:
         accepting=accepting is True,
         abilities=_capabilities(fields[9:14] + fields[18:19]),
         policy=Policy(*map(_texts, fields[14:18])),
+        memory=MemoryRoom(*map(_signed, _list(fields[19])[:4])) if any(fields[19:20]) else None,
     )
 
 

@@ -39,7 +39,8 @@ def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts that every member can see."""
     id, state, view = deployment.id, deployment.state, deployment.view()
     names, plan = here.cluster.display_name, partial(advertised_relocations, here.cluster, here.networks, state, view)
-    for problem in problems(state, view, here.cluster.paths, names, here.clock.wall_s(), relocations=plan):
+    paths, now_s = here.cluster.paths, here.clock.wall_s()
+    for problem in problems(state, view, paths, names, now_s, relocations=plan, room_of=here.cluster.room):
         has_own_alert = not problem.degrades or problem.code == ProblemCode.SECOND_INSTANCE
         yield from _failed(id, problem) if has_own_alert else _degraded(here, id, state, problem)
     yield from _failovers(here, id, state)

@@ -13,6 +13,7 @@ from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicati
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Fitness
+from gary.core.deployments.scheduling.memory_needs import group_need
 from gary.core.failover.protocol import (
     LEASE_S,
     NO_TERM,
@@ -40,6 +41,7 @@ from gary.core.failover.records import (
 )
 from gary.core.failover.vote_wait import VoteWait
 from gary.core.host.host_policy import ONLY_VOTES
+from gary.core.host.memory_room import EXHAUSTED
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     ExportData,
@@ -458,6 +460,9 @@ class Participant:
             return uncopied
         if self.record.home != here.node and (conflict := port_conflict(self.state, self.slots, here.node)):
             return conflict
+        is_newcomer = self.state.memory_use and here.node not in (self.record.home, self.record.successor)
+        if is_newcomer and here.advertising.room().is_exhausted_by(group_need(self.state, self.slots)):
+            return EXHAUSTED
         lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
         return next((lack.reason for lack in lacks if lack is not None), "")
 

@@ -25,7 +25,8 @@ from gary.core.deployments.scheduling.assignment import (
     reason_to_withdraw,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.memory_needs import slot_requirement
+from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal
 from gary.core.host.resources import AvailableResources
 from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot
 from gary.runtime.base import ContainerState
@@ -43,6 +44,8 @@ class SlotAdmission:
         containers: Callable[[], Containers],
         restart_states: dict[Slot, RestartState],
     ) -> None:
+        self.newcomers: set[Slot] = set()
+        """The slots that this node has taken from another one. ``ReplicaMemory`` removes those that have settled."""
         self._id = id
         self._node = here
         self._renumbering = renumbering
@@ -84,7 +87,7 @@ class SlotAdmission:
         local_replicas = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
         if limit and len(local_replicas) + taken >= limit:
             return f"the limit of replicas per node ({limit}) is reached", room
-        needed = requirement(service)
+        needed = slot_requirement(state, slot)
         reason = refusal(needed, room)
         return (reason, room) if reason else (None, after(room, needed))
 
@@ -111,6 +114,9 @@ class SlotAdmission:
         if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
             promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
         draft.promise(promise)
+        last = state.memory_use.get(slot)
+        if slot in state.active_promises or (last is not None and last.host != self._node.node):
+            self.newcomers.add(slot)
         if not view.owners and not self._node.retained_data.of(self._id):  # Leftover data has its own hostnames.
             assume_hostname(state, self._node.node, slot, draft)
         self._restart_states.pop(slot, None)

@@ -29,6 +29,7 @@ network. The facts are decoded into a ``state.State``.
   groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   drills/<node>/<source>                 see ``drill_records``; only by <node>
+  memory/<node>/<slot>                   see ``memory_records``; only by <node>
   lineages/<node>                        see ``lineage_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
@@ -79,6 +80,7 @@ from gary.core.deployments.documents.document_entries import (
     HOSTNAMES,
     LINEAGES,
     MEMBERS,
+    MEMORY,
     MOVES,
     NUMBERS,
     OPERATORS,
@@ -146,6 +148,7 @@ from gary.core.deployments.generations.generation_numbers import decode_numberin
 from gary.core.deployments.generations.history_records import decode_history
 from gary.core.deployments.jobs.run_records import decode_runs
 from gary.core.deployments.networks.address_holds import decode_hold
+from gary.core.deployments.scheduling.memory_records import decode_memory
 from gary.core.failover.records import decode_entry
 from gary.identity import NodeId, slot_order
 
@@ -289,6 +292,7 @@ class Document:
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw)))),
             drills=tuple(registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw)))),
             lineage=max(registers(LINEAGES, lambda key, raw: decode_lineage(key, unpack(raw))), default=None),
+            memory_records=tuple(registers(MEMORY, lambda key, raw: decode_memory(key, unpack(raw)))),
             endings=tuple(registers(ENDINGS, read_terminal_status)),
             runs=tuple(registers(RUNS, lambda key, raw: decode_runs(key, unpack(raw)))),
             holds=tuple(registers(HOLDS, lambda key, raw: decode_hold(key, unpack(raw)))),

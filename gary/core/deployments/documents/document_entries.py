@@ -21,6 +21,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/findings/<node>             what <node> has found wrong with the data on its host
   meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data
+  meta/memory/<node>/<slot>        the memory that the slot was measured to use
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
   meta/redeployed/<node>/<instance>/<slot>
                                    a copy of the home record, which no removed instance can overwrite
@@ -92,6 +93,7 @@ HISTORY = "history"
 HOLDS = "holds"
 HOMES = "homes"
 HOSTNAMES = "hostnames"
+MEMORY = "memory"
 MOVES = "moves"
 NUMBERS = "numbers"
 REDEPLOYED = "redeployed"

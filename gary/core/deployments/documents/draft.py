@@ -42,6 +42,7 @@ from gary.core.deployments.documents.document_entries import (
     HOSTNAMES,
     LINEAGES,
     MEMBERS,
+    MEMORY,
     META,
     MOVES,
     NUMBERS,
@@ -108,6 +109,7 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
 )
 from gary.core.deployments.networks.routing import encode_routing
+from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
 from gary.core.failover.records import GroupEntry, encode_entry
 from gary.identity import Generation, NodeId, Slot
 from gary.spec import Spec
@@ -270,6 +272,9 @@ class Draft:
     def record_hostname(self, record: HostnameRecord) -> None:
         assert record.node == self._node
         self._writes[HOSTNAMES, f"{record.node}/{record.slot}"] = pack([record.turn, record.name])
+
+    def record_memory(self, record: MemoryRecord) -> None:
+        self._writes[MEMORY, f"{self._node}/{record.slot}"] = pack(encode_memory(record))
 
     def record_findings(self, findings: Sequence[DataFinding]) -> None:
         self._writes[FINDINGS, self._node] = pack(encode_findings(findings))

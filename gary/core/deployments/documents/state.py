@@ -39,6 +39,7 @@ from gary.core.deployments.networks.addresses import (
     layout_of,
     networks_of,
 )
+from gary.core.deployments.scheduling.memory_records import MemoryRecord
 from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
@@ -250,6 +251,7 @@ class State:
     data_findings: tuple[DataFinding, ...] = ()
     adoptions: frozenset[tuple[Slot, bool]] = frozenset()
     """Whether each slot of a take-over has got anonymous volumes from Docker Compose."""
+    memory_records: tuple[MemoryRecord, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -406,6 +408,16 @@ class State:
     def hostnames(self) -> Mapping[Slot, HostnameRecord]:
         """The valid record of each slot that keeps its hostname."""
         return {record.slot: record for record in sorted(self.hostname_records, key=lambda r: (r.turn, r.node))}
+
+    @cached_property
+    def memory_use(self) -> Mapping[Slot, MemoryRecord]:
+        """The latest record of each slot that has used more memory than a small container."""
+        return {record.slot: record for record in sorted(self.memory_records) if record.instance in self.instances}
+
+    @cached_property
+    def memory_by_service(self) -> Mapping[str, int]:
+        """The most bytes that ``memory_use`` has for a replica of each service."""
+        return dict(sorted((service_of(slot), record.used_bytes) for slot, record in self.memory_use.items()))
 
     def hostname_of(self, slot: Slot) -> str:
         """Return the hostname that ``slot`` keeps, or an empty string if each of its containers has its own."""

@@ -24,7 +24,8 @@ class ProblemLog:
     def consider(self, id: DeploymentId, state: State, view: ClusterView, wake_up: WakeUp) -> None:
         paths, groups = self._node.cluster.paths, [each for each in self._node.replicator.health(id) if each.failure]
         may_have_any = paths or groups or view.faults or view.unreachable or view.entries or state.runs
-        if not (self._logged or may_have_any or state.address_users or state.data_findings):
+        may_wait = any(record.host not in view.alive for record in state.memory_use.values())
+        if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings):
             return
         from gary.core.deployments.health.problems import problems
 
@@ -32,8 +33,8 @@ class ProblemLog:
         for _, _, overdue_s in overdue_times(state, view):
             if overdue_s > clock.wall_s():
                 wake_up.by(overdue_s - clock.wall_offset_s)
-        before, found = self._logged, problems(state, view, paths, names, clock.wall_s(), groups=groups)
-        self._logged = [each for each in found if kind_of(each.code).is_logged]
+        found = problems(state, view, paths, names, clock.wall_s(), groups=groups, room_of=self._node.cluster.room)
+        before, self._logged = self._logged, [each for each in found if kind_of(each.code).is_logged]
         for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
             for problem in (each for each in listed if each not in others):
                 where = f" on {names(problem.node)}" if problem.node else ""

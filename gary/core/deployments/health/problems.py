@@ -13,6 +13,7 @@ from functools import partial
 from gary.core.deployments.data.backup_history import backup_of, is_in_future, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.health.group_health import GroupHealth
+from gary.core.deployments.health.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.health.zone_risks import zone_risks
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
@@ -30,6 +31,7 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.rebalancing import Relocation
 from gary.core.deployments.scheduling.suitability import faults_for
+from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
@@ -110,11 +112,12 @@ def problems(
     suspects: Collection[NodeId] = (),
     groups: Sequence[GroupHealth] = (),
     relocations: Callable[[], Iterable[Relocation]] = tuple,
+    room_of: RoomOf = lambda node: None,
 ) -> list[Problem]:
     """Return the deployment's problems at the Unix time ``now_s``.
 
     ``suspects``: live nodes that miss their probes. ``groups``: what the caller knows about the replicated data.
-    ``relocations()``: the plan of ``gary rebalance``.
+    ``relocations()``: the plan of ``gary rebalance``. ``room_of(node)``: the free resources of a node.
     """
     if state.is_shared_resource:
         return []  # The applications that use it have the problems.
@@ -126,6 +129,7 @@ def problems(
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
         *_of_findings(state, view, names),
+        *(_of_memory(state, view, assignments, room_of) if state.memory_use else ()),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
@@ -326,6 +330,17 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
     elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
+
+
+def _of_memory(
+    state: State, view: ClusterView, assignments: Iterable[SlotAssignment], room_of: RoomOf
+) -> Iterator[Problem]:
+    for each in assignments:
+        if size_bytes := awaited_bytes(state, view, each, room_of):
+            cause = f"{each.slot} waits for a host with about {size_bytes // MIB} MiB of memory to spare"
+            accept = shell_command("gary accept {}/{} --low-memory", state.name, each.slot)
+            fix = f"free some memory, or add a host; to start it at the risk of running out of memory, run: {accept}"
+            yield Problem("", ProblemCode.WAITING_FOR_MEMORY, cause, fix, item=each.slot)
 
 
 def _of_spread(

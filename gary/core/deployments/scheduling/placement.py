@@ -16,6 +16,7 @@ from gary.core.deployments.scheduling.data_affinity import DataAffinity, declare
 from gary.core.deployments.scheduling.replica_counts import DEPLOYMENT, ReplicaCounts
 from gary.core.host.capabilities import Capabilities, needs_gpus
 from gary.core.host.host_policy import ONLY_VOTES, host_use
+from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, combined, memory_ranks
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
@@ -163,7 +164,7 @@ def refusal(needed: Requirement, available: AvailableResources) -> str | None:
     for port in needed.ports:
         if port in available.ports:
             return f"host port {port[0]}/{port[1]} is already in use"
-    return None
+    return EXHAUSTED if available.is_exhausted_by(needed.memory) else None
 
 
 def after(available: AvailableResources, needed: Requirement) -> AvailableResources:
@@ -174,6 +175,7 @@ def after(available: AvailableResources, needed: Requirement) -> AvailableResour
         free_memory_bytes=available.free_memory_bytes - needed.memory_bytes,
         free_containers=available.free_containers - 1,
         ports=available.ports | frozenset(needed.ports),
+        memory=available.memory and available.memory.after(needed.memory),
     )
 
 
@@ -198,6 +200,10 @@ class Vacancy:
     places: frozenset[NodeId] = frozenset()
     group: str = ""
     unconnected: Mapping[NodeId, str] = field(default_factory=dict)
+    memory: MemoryNeed = NO_NEED
+
+    def needed(self) -> Requirement:
+        return requirement(self.service).using(self.memory)
 
     def only(self) -> frozenset[NodeId]:
         """Return the only nodes that may run the slot; empty means any. A global service's slot has one node."""
@@ -240,14 +246,16 @@ def distribute(
     preference is:
 
     1. None of the services is failing there. Otherwise a failing node would always win by having the fewest replicas.
-    2. The service's ``spread`` preferences.
-    3. For a stateful service with one replica, the node has the application's other data (see ``data_affinity``).
-    4. The node's zone has no replica of the service yet.
-    5. The node, and then its zone, has fewer replicas of the service.
-    6. The node, and then its zone, has fewer replicas of the whole deployment.
-    7. The node runs clearly fewer containers per CPU, so that work is spread in proportion to the hosts' sizes.
-    8. The node is already a member.
-    9. The node has capacity for more containers.
+    2. The host has enough memory really free (see ``memory_room``).
+    3. The service's ``spread`` preferences.
+    4. For a stateful service with one replica, the node has the application's other data (see ``data_affinity``).
+    5. The node's zone has no replica of the service yet.
+    6. The node, and then its zone, has fewer replicas of the service.
+    7. The node, and then its zone, has fewer replicas of the whole deployment.
+    8. A clearly smaller share of the host's memory is in use.
+    9. The node runs clearly fewer containers per CPU, so that work is spread in proportion to the hosts' sizes.
+    10. The node is already a member.
+    11. The node has capacity for more containers.
 
     So each zone gets one replica, and after that all nodes get equal numbers, however large their zones are.
     """
@@ -259,7 +267,7 @@ def distribute(
     declined: dict[Slot, dict[NodeId, str]] = {}
     for together in _groups(vacancies):
         name, slot = together[0].service.name, together[0].slot
-        needs = [(vacancy, requirement(vacancy.service)) for vacancy in together]
+        needs = [(vacancy, vacancy.needed()) for vacancy in together]
         refusals = {
             node: _refusals(needs, available, partial(counts.on_node, node)) for node, available in left.items()
         }
@@ -274,14 +282,17 @@ def distribute(
         place = {node: position for position, node in enumerate(rendezvous(slot, possible))}
         services = [vacancy.service for vacancy in together]
         crowding, nearness = counts.crowding(services, attributes), affinity.ranks(services, possible)
+        memory = memory_ranks({node: left[node].memory for node in possible}, combined(v.memory for v in together))
         chosen = min(
             possible,
             key=lambda node: (
                 any((node, service.name) in failing for service in services),
+                memory[node].is_short,
                 crowding.get(node, ()),
                 nearness.get(node, ()),
                 counts.rank(node, name),
                 counts.in_zone_of(node, DEPLOYMENT),
+                memory[node].level,
                 sizes[node].load_level(left[node]) if sizes and node in sizes else 0,
                 node not in members,
                 -left[node].free_containers,
@@ -292,7 +303,7 @@ def distribute(
             if vacancy.slot in refusals[chosen]:
                 declined[vacancy.slot] = {chosen: refusals[chosen][vacancy.slot]}
                 continue
-            left[chosen] = after(left[chosen], requirement(vacancy.service))
+            left[chosen] = after(left[chosen], vacancy.needed())
             counts.add(chosen, vacancy.service.name)
             affinity.add(chosen, vacancy.service)
             invited.setdefault(chosen, []).append(vacancy.slot)

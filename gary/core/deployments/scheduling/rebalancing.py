@@ -3,12 +3,15 @@
 A replica moves for balance only if the node that ``distribute`` chooses for it ranks strictly better than its own node
 would without it. Each such move lowers a sum of squared replica counts, and raises none that ranks higher. So moves
 cannot form a cycle, and a deployment that is balanced stays as it is.
+
+Between nodes that rank equally, a measured replica moves if the target with it has clearly less of its memory in use
+than the source has now. That lowers the higher of the two loads, so it cannot form a cycle either.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gary.core.cluster import Cluster
 from gary.core.deployments.data.home_nodes import follows_owner, is_stateful, slots_on_same_host
@@ -18,23 +21,25 @@ from gary.core.deployments.node_interface import PrivateNetworks
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.memory_needs import group_need, memory_need, slot_requirement
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
     Vacancy,
     after,
     distribute,
-    requirement,
     unmet_constraint,
 )
 from gary.core.deployments.scheduling.replica_counts import ReplicaCounts
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.host.memory_room import LOAD_STEP, MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, needs_network
 
 Rooms = Mapping[NodeId, AvailableResources]
 UNEVEN = "the replicas are spread unevenly"
+UNEVEN_MEMORY = "another host has more free memory"
 _ENGINE_ATTRIBUTES = ("engine.", "node.platform.")
 
 
@@ -101,7 +106,7 @@ def relocations(
             while (found := plan.improvement(of_service)) is not None:
                 has_moved = True
                 of_service.remove(found[0])
-                yield plan.move(*found, UNEVEN)
+                yield plan.move(*found)
 
 
 def advertised_relocations(
@@ -157,11 +162,14 @@ class _Plan:
         source = self._nodes[group[0]]
         for slot in group:
             self._nodes[slot] = target
-            self._rooms[target] = after(self._rooms[target], requirement(self._service(slot)))
+            self._rooms[target] = after(self._rooms[target], slot_requirement(self._state, slot))
+        if (room := self._rooms.get(source)) and room.memory:
+            freed = MemoryNeed(-group_need(self._state, group).expected_bytes)
+            self._rooms[source] = replace(room, memory=room.memory.after(freed))
         return Relocation(group, source, target, reason)
 
-    def improvement(self, groups: Sequence[tuple[Slot, ...]]) -> tuple[tuple[Slot, ...], NodeId] | None:
-        """Return one of a service's ``groups`` with a better node for it, or None. Crowded nodes are tried first."""
+    def improvement(self, groups: Sequence[tuple[Slot, ...]]) -> tuple[tuple[Slot, ...], NodeId, str] | None:
+        """Return one of a service's ``groups`` with a better node and the reason, or None. Crowded nodes go first."""
         if not groups:
             return None
         by_node = {self._nodes[group[0]]: group for group in groups}
@@ -171,8 +179,18 @@ class _Plan:
             if target := self.best_target(group):
                 ranks = self._ranks(group, self._kept(group), (source, target))
                 if ranks[target] < ranks[source]:
-                    return group, target
+                    return group, target, UNEVEN
+                if ranks[target] == ranks[source] and self._evens_out_memory(group, source, target):
+                    return group, target, UNEVEN_MEMORY
         return None
+
+    def _evens_out_memory(self, group: tuple[Slot, ...], source: NodeId, target: NodeId) -> bool:
+        need = group_need(self._state, group)
+        old, new = (self._rooms[node].memory if node in self._rooms else None for node in (source, target))
+        if not need.must_fit or old is None or new is None:
+            return False
+        # A guess is no reason to move a replica.
+        return new.after(need).load + LOAD_STEP <= replace(old, guessed_bytes=0).load
 
     def best_target(self, group: tuple[Slot, ...]) -> NodeId:
         """Return the other node on which the scheduler would place the whole ``group``; empty if there is none."""
@@ -183,6 +201,7 @@ class _Plan:
                 barred=self._state.failed_at(slot) | {self._nodes[slot], *self._faulty(slot)},
                 group=group[0],
                 unconnected=self._unconnected if needs_network(self._service(slot)) else {},
+                memory=memory_need(self._state, slot),
             )
             for slot in group
         ]

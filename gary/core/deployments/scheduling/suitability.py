@@ -19,6 +19,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.deployments.scheduling.grades import Fitness, Grade, worst
+from gary.core.deployments.scheduling.memory_needs import slot_requirement
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
     after,
@@ -127,8 +128,9 @@ def refusal_to_receive(state: State, slots: Sequence[Slot], room: AvailableResou
         if any(slot == other or share_data(state, slot, other) for slot in slots):
             return f"{other} uses the same volumes or paths there"
     replicas = [service_of(slot) for slot in promised]
-    for service in _services(state, filter(state.wants, slots)):
-        limit, needed = per_node_max(service), requirement(service)
+    for slot in filter(state.wants, slots):
+        service = state.services[service_of(slot)]
+        limit, needed = per_node_max(service), slot_requirement(state, slot)
         if limit and replicas.count(service.name) >= limit:
             return f"the limit of replicas per node ({limit}) is reached"
         if reason := refusal(needed, room):

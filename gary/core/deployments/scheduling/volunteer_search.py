@@ -44,6 +44,7 @@ from gary.core.deployments.scheduling.failover_delay import FailoverDelay, Timeo
 from gary.core.deployments.scheduling.faulty_hosts import fault_objection
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.memory_needs import memory_need
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
     Call,
@@ -136,6 +137,8 @@ class Recruitment:
         self._declined_invitations: dict[Slot, dict[NodeId, str]] = {}
         """For each slot, the reason that each invited node gave for declining it. The node is not invited again yet."""
         self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
+        self._waived: set[Slot] = set()
+        """The slots that an operator lets start with too little memory."""
         self._zone_search = ZoneSearch()
         self.needs_other_zone = False
         """Whether all members are in one zone, and this one must add a witness elsewhere."""
@@ -202,6 +205,9 @@ class Recruitment:
         wake_up = WakeUp(now + NOTHING_DUE_S)
         self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
         self._forget_expired(view, assignments, now)
+        before, self._waived = self._waived, {slot for slot, record in state.memory_use.items() if record.is_waived}
+        if self._waived - before:
+            self.end_backoff()
         if self._call is not None:
             is_waiting = any(node in view.alive and node not in self._call.offers for node in self._call.asked)
             if is_waiting and now < self._call_until:
@@ -433,7 +439,9 @@ class Recruitment:
                 objections[node] = fault
         if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
-        return Vacancy(slot, service, barred - where, where, group_of(state, slot), objections)
+        return Vacancy(
+            slot, service, barred - where, where, group_of(state, slot), objections, memory_need(state, slot)
+        )
 
     def _open_call(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float

@@ -1,0 +1,73 @@
+"""Measure the memory of this host and its containers for placement, and choose the kernel's first OOM victims."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Mapping
+
+from gary.core.host.memory_room import MemorySample
+from gary.core.io.io_requests import SetOomVictims
+from gary.daemon.io_failures import fails_with
+from gary.runtime.base import ContainerRuntime, LocalRuntime
+from gary.runtime.container_memory import VICTIM_SCORE, oom_score, replace_oom_score, used_by_container
+from gary.runtime.errors import RuntimeFailure
+from gary.runtime.host_memory import host_memory
+
+_log = logging.getLogger("gary")
+
+
+class MemoryWatch:
+    def __init__(self, runtimes: Mapping[str, ContainerRuntime]) -> None:
+        self._runtimes = runtimes
+        self._is_due = asyncio.Event()
+        self._original_scores: dict[str, int] = {}
+
+    def check(self) -> None:
+        """Measure again soon."""
+        self._is_due.set()
+
+    async def run(self, report: Callable[[MemorySample | None], None]) -> None:
+        """Report a sample now and after each ``check``, or None if the host cannot be measured."""
+        has_failed = False
+        while any(isinstance(runtime, LocalRuntime) for runtime in self._runtimes.values()):
+            self._is_due.clear()
+            try:
+                raised, pids = set(self._original_scores), await self._pids()
+                for id in raised - pids.keys():
+                    self._original_scores.pop(id, None)
+                sample = await asyncio.to_thread(_sample, pids)
+            except (OSError, ValueError, RuntimeFailure) as error:
+                sample = None
+                if not has_failed:
+                    _log.warning("cannot measure the host's memory, so only reservations count: %s", error)
+            has_failed = sample is None
+            report(sample)
+            await self._is_due.wait()
+
+    @fails_with(OSError, RuntimeFailure)
+    async def set_victims(self, request: SetOomVictims) -> None:
+        pids = await self._pids(request.containers)
+        await asyncio.to_thread(self._set_scores, pids, request.containers)
+
+    def _set_scores(self, pids: Mapping[str, int], victims: Mapping[str, bool]) -> None:
+        for id, pid in pids.items():
+            score = oom_score(pid)
+            if victims[id] and score is not None and score < VICTIM_SCORE:
+                self._original_scores[id] = score
+                replace_oom_score(pid, score, VICTIM_SCORE)
+            elif not victims[id] and score == VICTIM_SCORE:
+                replace_oom_score(pid, score, self._original_scores.pop(id, 0))
+
+    async def _pids(self, ids: Collection[str] | None = None) -> dict[str, int]:
+        pids: dict[str, int] = {}
+        for runtime in self._runtimes.values():
+            if isinstance(runtime, LocalRuntime):
+                pids |= await runtime.main_processes(ids)
+        return pids
+
+
+def _sample(pids: Mapping[str, int]) -> MemorySample:
+    # In this order, what a container allocates between the two readings counts twice instead of not at all.
+    containers, host = used_by_container(pids), host_memory()
+    return MemorySample(host.total_bytes, host.available_bytes, host.free_swap_bytes, containers)
