@@ -289,6 +289,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "agent": ("gary/core/**/*.py", "gary/daemon/daemon.py"),
         "node": ("gary/core/agent.py", "gary/core/commands/problem_json.py"),
         "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
+        "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),
         "sockets": ("gary/cluster_socket/http_server.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),

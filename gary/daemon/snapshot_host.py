@@ -30,6 +30,7 @@ from gary.daemon.content import HostContent
 from gary.daemon.image_growth import follow_space
 from gary.daemon.image_shrinking import keep_small
 from gary.daemon.io_failures import fails_with
+from gary.daemon.slow_checks import SlowChecks
 from gary.daemon.write_check import write_error
 from gary.data import paths
 from gary.data.errors import DataError
@@ -80,6 +81,7 @@ class SnapshotHost:
         self._interrupted: dict[Store, _Pull] = {}
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
+        self._checks = SlowChecks(self._begin_check, self._written_bytes)
         self._resizing: list[asyncio.Task[None]] = []
 
     async def close(self) -> None:
@@ -120,7 +122,17 @@ class SnapshotHost:
 
     @_handler
     async def check_store(self, request: CheckStore) -> WriteCheck:
-        return await asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, request.store)
+        return await self._checks.result(request.store)
+
+    def _begin_check(self, store: Store) -> asyncio.Future[WriteCheck]:
+        return asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, store)
+
+    def _written_bytes(self, store: Store) -> asyncio.Future[int]:
+        def read() -> int:
+            disk = self._stores.find(store).disk
+            return int(activity.written_bytes) if disk.root.is_mount() and (activity := disk.activity()) else 0
+
+        return asyncio.get_running_loop().run_in_executor(self._check_threads, read)
 
     @_handler
     async def watch_store(self, request: WatchStore) -> bool:

@@ -148,17 +148,21 @@ def _judge_against_control(recording: Recording, requests: Sequence[Request], ve
         took_s = served_after_s([each for each in counted if each.route == route], step.in_place_at)
         verdict.served_after_s[route] = took_s
         control_s, allowed_s = control.served_after_s[route.partition("-")[0]], BEHIND_CONTROL_LIMIT_S * recording.slack
-        down_s, control_down_s = verdict.outages_s.get(route, 0.0), max(control.outages_s.values())
+        down_s, control_down_s = _failing_s(each for each in counted if each.route == route), _failing_s(own)
         if Rule.SAME_OUTAGE in step.rules and down_s > control_down_s + allowed_s:
             verdict.failures.append(
-                f"{route} failed for {down_s:.1f} s, and the control for {control_down_s:.1f} s "
-                f"(limit {allowed_s:g} s more)"
+                f"{route} failed for {down_s} s, and the control for {control_down_s} s (limit {allowed_s:g} s more)"
             )
         if Rule.LIKE_CONTROL in step.rules and took_s > control_s + allowed_s:
             verdict.failures.append(
                 f"{route} was served {took_s:.1f} s after the fault ended, "
                 f"and by the control after {control_s:.1f} s (limit {allowed_s:g} s more)"
             )
+
+
+def _failing_s(requests: Iterable[Request]) -> int:
+    """Count the seconds with a failed request. An overload comes in bursts, and the time between them is served."""
+    return len({int(each.sent_at) for each in requests if each.error})
 
 
 def _judge_rules(recording: Recording, requests: Sequence[Request], verdict: Verdict) -> None:

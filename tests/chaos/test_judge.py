@@ -154,6 +154,11 @@ def test_clients_are_served_within_3_s_of_the_control_once_the_gap_is_over(until
     assert not failure(compared(failing, control_failing))
 
 
+@pytest.mark.parametrize(("until", "fails"), [(55, False), (56, True)])
+def test_an_overload_may_cost_3_s_more_than_it_costs_the_control(until, fails) -> None:
+    assert ("and the control" in failure(compared(range(50, until), range(50, 52), rules=[Rule.SAME_OUTAGE]))) == fails
+
+
 def test_a_late_failure_or_a_hang_after_the_gap_counts_against_the_control() -> None:
     recording = compared(range(75, 76), range(50, 60), rules=[Rule.LIKE_CONTROL])
     assert "served 16.1 s after the fault ended" in failure(recording)

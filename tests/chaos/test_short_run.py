@@ -23,6 +23,8 @@ FAULTS = (
     "full-disk:other",
     "hung-engine:address",
     "disk-errors:db",
+    "many-workers:db",
+    "memory-leak:db",
 )
 
 

@@ -6,9 +6,10 @@ import sys
 
 import pytest
 
-from gary.daemon import overload_watch
+from gary.daemon import overload_watch, slow_checks
 from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.overload_watch import OverloadWatch, sample_memory
+from gary.data.snapshots import WriteCheck
 from gary.host_faults import Overload
 
 CHILDREN = """
@@ -65,3 +66,17 @@ async def test_a_slow_write_is_reported_before_it_ends(monkeypatch):
     seen = asyncio.Queue()
     with OverloadWatch(seen.put_nowait).timing_write():
         assert await asyncio.wait_for(seen.get(), 30) is Overload.DISK_SATURATED
+
+
+async def test_a_waiting_write_check_passes_only_while_the_device_makes_progress(monkeypatch):
+    monkeypatch.setattr(slow_checks, "STEP_S", 0.001)
+    write, counts = asyncio.Future(), [1, 2, 2, 2, 2]
+    writes = [write]
+
+    async def written_bytes(store):
+        if len(counts) == 1:
+            write.set_result(WriteCheck("IO error"))
+        return counts.pop(0)
+
+    checks = slow_checks.SlowChecks(lambda store: writes.pop(), written_bytes)
+    assert [await checks.result("db"), await checks.result("db")] == [WriteCheck(), WriteCheck("IO error")]
