@@ -168,7 +168,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "copies": Supported("How many other hosts keep a copy, from 1 to 5. Default: 2."),
         "every": Supported(
             "A fixed time between two snapshots while the data changes, at least `1s`. Default: a snapshot follows "
-            "within seconds of a write, or within `1m` under heavy load."
+            "within seconds of a write, and after `1m` at the latest."
         ),
         "max_data_loss": Supported(
             "With `partition: failover`, an older copy does not take over automatically. It must be longer than "

@@ -1,6 +1,6 @@
 """Measures how old the copies get under three loads, what they cost the application, and what a power cut loses.
 
-    python -m tests.benchmarks.copies [--against 0.16.0] [--seconds 45] [--scale 20]
+    python -m tests.benchmarks.copies [--against 0.16.0] [--seconds 40] [--scale 20]
 
 PostgreSQL is replicated with default settings on three small hosts, and pgbench runs on a fourth. The service appends
 the time to a file five times a second. The age of a copy is that of the last line in a holder's snapshots, so it does
@@ -121,7 +121,7 @@ def speed(home: Host, log: Path, for_s: float) -> str:
     return f"{sum(counts) / ends_s[-1]:.0f} transactions/s of {latency_ms:.1f} ms{bulk}"
 
 
-def measure(database: Database, load: Load, for_s: float, *, cuts_power: bool) -> Iterator[str]:
+def measure(database: Database, load: Load, for_s: float) -> Iterator[str]:
     for host in (host for host in database.servers if not host.is_on):
         host.boot()
     database.wait_for_copies(2)
@@ -135,8 +135,6 @@ def measure(database: Database, load: Load, for_s: float, *, cuts_power: bool) -
         yield f"the application: {speed(home, log, for_s)}"
         yield f"the home: Gary uses {cpu_s / for_s:.0%} of a core, it writes {written_bytes / for_s / 1e6:.0f} MB/s"
         yield f"load average: {os.getloadavg()[0]:.1f}"
-        if not cuts_power:
-            return
         old_s = statistics.quantiles(ages_s)[-1]  # Cut shortly before a copy arrives, when most is lost.
         age_s = next((each for each in copies.ages_s(old_s) if each >= old_s), None) or copies.age_s()
         home.cut()
@@ -150,8 +148,8 @@ def measure(database: Database, load: Load, for_s: float, *, cuts_power: bool) -
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--against", metavar="VERSION", help="also measure this release, without power cuts")
-    parser.add_argument("--seconds", type=float, default=45, help="how long each load lasts")
+    parser.add_argument("--against", metavar="VERSION", help="also measure this release")
+    parser.add_argument("--seconds", type=float, default=40, help="how long each load lasts")
     parser.add_argument("--scale", type=int, default=20, help="pgbench's scale")
     options = parser.parse_args()
     releases = {"this checkout": PRESENT} | ({options.against: released(options.against)} if options.against else {})
@@ -160,7 +158,7 @@ def main() -> None:
             database = prepare(hosts, release, options.scale)
             for load in LOADS:
                 print(f"{name}, {load.name}", flush=True)
-                for line in measure(database, load, options.seconds, cuts_power=release is PRESENT):
+                for line in measure(database, load, options.seconds):
                     print(f"  {line}", flush=True)
 
 

@@ -58,7 +58,7 @@ def test_slow_copies_show_everywhere_until_they_catch_up(it: Console, monkeypatc
         status = it.json("status shop")
         assert (status["state"], [each["code"] for each in status["other_problems"]]) == ("whole", ["copies_behind"])
         findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
-        assert ["warning" in each.values() for each in findings if each["what"] == TITLE] == [True]
+        assert [each["verdict"] for each in findings if each["what"] == TITLE] == ["warning"]
     assert "Resolved" in phone.until(TITLE, 300.0)
     assert it.json("status shop")["other_problems"] == []
     began, ended = (each for each in events(it.home) if each.startswith("the copies"))
