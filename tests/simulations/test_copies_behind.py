@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import groupby
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gary.core.replication.home.late_copies import Lag
@@ -31,6 +31,7 @@ def states(ages_s, settings=DEFAULT):
 
 
 @given(st.lists(st.integers(11, 90), max_size=10))
+@example([*[12] * 6, 30])
 def test_slow_rounds_of_any_length_make_one_warning(rounds_s):
     ages_s = [age_s for round_s in rounds_s for age_s in range(round_s, 2 * round_s)]
     assert states([*range(45), *ages_s, *[5] * 61]) == [False, True, False]
