@@ -22,6 +22,7 @@ _LOWEST_PERIOD_S: Final = 300.0
 _LOWEST_MARGIN: Final = 4.0
 _SMOOTHED_MARGIN: Final = 1.25
 _STRETCH_MAX: Final = 10.0
+_SLOW_STRETCH: Final = 6.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,9 @@ class RoundTrips:
     def __init__(self, probe_timeout_s: float) -> None:
         self._probe_timeout_s = probe_timeout_s
         self._paths: dict[str, _Path] = {}
+        self.slow: set[str] = set()
+        """The members that are expected to answer late, whatever their samples say."""
+        self.are_all_slow = False
 
     def pinged(self, node: str, sequence: int, now: float) -> None:
         """Record a ping to ``node``."""
@@ -80,6 +84,7 @@ class RoundTrips:
     def forget(self, node: str) -> None:
         """Drop the samples of ``node``."""
         self._paths.pop(node, None)
+        self.slow.discard(node)
 
     def to(self, node: str) -> RoundTrip | None:
         """Return the round-trip time to ``node``, or None if it has not answered a ping yet."""
@@ -97,4 +102,5 @@ class RoundTrips:
             needed_s = _LOWEST_MARGIN * others_s[len(others_s) // 2] if others_s else 0.0
         else:
             needed_s = max(_LOWEST_MARGIN * estimate.lowest_s, _SMOOTHED_MARGIN * estimate.smoothed_s)
-        return min(_STRETCH_MAX, max(1.0, needed_s / self._probe_timeout_s))
+        least = _SLOW_STRETCH if self.are_all_slow or node in self.slow else 1.0
+        return min(_STRETCH_MAX, max(least, needed_s / self._probe_timeout_s))

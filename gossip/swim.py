@@ -216,6 +216,15 @@ class Swim:
         """Return the measured round-trip time to ``node``, or None if this node has not probed it successfully."""
         return self._round_trips.to(node)
 
+    def expect_delays(self, node: str, *, is_slow: bool) -> None:
+        """Wait at least six times as long for ``node`` while it ``is_slow``. For this node, wait that long for all."""
+        if node == self.node:
+            self._round_trips.are_all_slow = is_slow
+        elif is_slow:
+            self._round_trips.slow.add(node)
+        else:
+            self._round_trips.slow.discard(node)
+
     def advertisement(self, node: str) -> Advertisement | None:
         """Return the metadata that ``node`` has published about itself, or None. It is kept while the node is down."""
         publication = self.directory.publication(node)

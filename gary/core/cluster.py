@@ -199,6 +199,8 @@ class Cluster:
         if overloads != (before := self.overloads.get(node, ())):
             self.revision += 1
             self.overloads = {each: found for each, found in {**self.overloads, node: overloads}.items() if found}
+            # A host without memory can be silent for seconds although its agent runs.
+            self._swim.expect_delays(node, is_slow=Overload.OUT_OF_MEMORY in overloads)
             for new in (each for each in overloads if each not in before):
                 self._log_event("condition", f"node {self.display_name(node)}: {new.cause}; on that host, {new.fix}")
 

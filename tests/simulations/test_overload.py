@@ -55,3 +55,12 @@ def test_one_slow_write_sends_no_message_unless_the_host_then_stops_answering():
     overload(cluster, Overload.DISK_SATURATED)
     cluster.pause(cluster.hosts[2])
     assert phone.during(60.0) == ["n2 is not responding; its last report was that the disk is saturated"]
+
+
+def test_peers_wait_longer_for_a_host_that_is_out_of_memory_but_still_notice_its_death():
+    cluster = cluster_of(3, 1)
+    first, _, slow = cluster.hosts
+    overload(cluster, Overload.OUT_OF_MEMORY)
+    cluster.pause(slow)
+    assert not cluster.run_until(lambda: slow.node not in first.agent.alive, 9.0)
+    assert cluster.run_until(lambda: slow.node not in first.agent.alive, 9.0)
