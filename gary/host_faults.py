@@ -87,7 +87,7 @@ class Overload(Enum):
     OUT_OF_MEMORY = (
         64,
         "the host is out of memory",
-        "find the largest containers with 'docker stats', and give them a mem_limit; or add memory",
+        "find the largest containers with 'docker stats', and give them a mem_limit, move one away, or add memory",
     )
     DISK_SATURATED = (
         65,

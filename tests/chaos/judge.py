@@ -73,7 +73,8 @@ def judge(recording: Recording, step: Step) -> Verdict:
     for route in step.stored:
         _judge_data(recording, route, verdict)
     delay_s = job_delay_s(recording, jobs_due_from(step), step.ended_at)
-    if delay_s > HOST_LIMIT_S * recording.slack:
+    event_s = step.in_place_at - step.injected_at if Rule.LATE_STARTS in step.rules else 0.0
+    if delay_s > HOST_LIMIT_S * recording.slack + event_s:
         verdict.failures.append(f"a run of the scheduled job was at least {delay_s:.0f} s late")
     return verdict
 

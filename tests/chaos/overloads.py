@@ -19,7 +19,7 @@ _WORKERS = f"for i in $(seq 30); do while :; do {NAME} allocate 35; sleep 3; don
 _LEAK = f"while :; do {NAME} allocate 2000; done"
 _WRITE = "for i in 1 2 3; do while :; do dd if=/dev/zero of=/data/$i bs=32M count=10 oflag=direct; done & done; wait"
 """cgroup v1 does not limit the writes of the page cache, so these keep about as much in the disk's queue."""
-_RULES = (Rule.SAME_DATABASE, Rule.NO_DEATH, Rule.LIKE_CONTROL)
+_RULES = (Rule.SAME_DATABASE, Rule.NO_DEATH, Rule.LIKE_CONTROL, Rule.LATE_STARTS)
 
 
 def _overload(scene: Scene, hosts: Sequence[Host], script: str) -> None:

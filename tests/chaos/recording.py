@@ -26,6 +26,7 @@ class Rule(enum.StrEnum):
 
     LIKE_CONTROL = "like-control"
     SAME_OUTAGE = "same-outage"
+    LATE_STARTS = "late-starts"
     SAME_DATABASE = "same-database"
     NO_FAILED_REQUEST = "no-failed-request"
     NO_DEATH = "no-death"

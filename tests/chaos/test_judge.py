@@ -129,6 +129,13 @@ def test_a_late_or_missing_run_of_the_job_fails(runs: list[float], fails: bool) 
     assert ("scheduled job" in failure(recording)) == fails
 
 
+@pytest.mark.parametrize(("run_at", "fails"), [(110, False), (111, True)])
+def test_a_run_may_wait_for_the_end_of_an_overload(run_at: float, fails: bool) -> None:
+    recording = recorded(rules=[Rule.LATE_STARTS])
+    recording.steps[0].injected_at, recording.steps[0].in_place_at, recording.job_runs = 50, 70, [1, run_at, 121, 181]
+    assert ("scheduled job" in failure(recording)) == fails
+
+
 @pytest.mark.parametrize(("runs", "fails"), [([1, 121, 181], False), ([1, 181], True)])
 def test_only_a_run_that_was_due_before_the_end_of_a_partition_may_be_missed(runs: list[float], fails: bool) -> None:
     recording = recorded(cut_off=["h2"])

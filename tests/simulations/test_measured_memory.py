@@ -189,3 +189,21 @@ def test_a_node_of_the_last_release_takes_a_measured_replica():
     hosts.cluster.run(30.0)
     hosts.cluster.kill(hosts.first)
     assert hosts.cluster.run_until(lambda: hosts.counts() == [0, 1, 1], 60.0)
+
+
+def test_a_further_replica_of_a_large_service_is_killed_before_its_neighbours():
+    hosts = SmallHosts()
+    for name, mib in (("one", 500), ("two", 500), ("web", 450)):
+        hosts.deploy(name, mib)
+    hosts.cluster.run(45.0)
+    hosts.cluster.deploy(hosts.first, Spec("web", (Service("web", "img", replicas=2),), 3))
+    hosts.cluster.run(30.0)
+    assert set(hosts.memory.kills) == {"web"}
+
+
+@pytest.mark.long
+def test_a_promotion_warns_if_its_host_lacks_the_memory():
+    hosts = SmallHosts().crowded(lost=1, neighbour_mib=600, **FAILS_OVER)
+    hosts.cluster.kill(hosts.first)
+    hosts.cluster.run(30.0)
+    assert "256 MiB" in hosts.command("PROMOTE", "lost0", slot="lost0/1", dry_run=True)["warning"]

@@ -17,6 +17,7 @@ from gary.cli.exit_codes import NotConverged
 from gary.core.replication.home import versions
 from gary.core.replication.home.versions import UPDATES_MAX
 from gary.data.snapshots import StoreContents
+from gary.host_faults import Overload
 from gary.spec import Condition, Dependency, FailureAction, Partition, RestartCondition, RestartPolicy, Spec, Update
 from simulations.content import snapshot_stores
 from simulations.content.host_data import Run
@@ -250,3 +251,7 @@ def test_an_update_that_was_healthy_is_suspected_only_on_the_same_host(it: Updat
     it.cluster.run(10.0)
     assert it.cluster.run_until(keeps_crashing, 30.0, step_s=0.5)
     assert bool(it.group()["restorable"]) != has_failed_over
+    it.cluster.act(host, lambda agent, now: agent.overload_seen(Overload.OUT_OF_MEMORY, now))
+    it.cluster.run(1.0)
+    assert it.cluster.run_until(keeps_crashing, 30.0, step_s=0.5)
+    assert it.group()["restorable"] == [], "a lack of memory is the likelier cause"

@@ -45,6 +45,8 @@ def promote(
         state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
     if not as_json:
         print_stdout(*promotion_lines(app, state))
+    if warning := state.get("warning"):
+        print_stderr(*wrapped(f"warning: {warning}"))
     risk = state.get("risk")
     if risk and (force or dry_run):
         print_stderr(*wrapped(f"warning: {risk}" + ("" if force else "; promoting needs --force")))

@@ -18,7 +18,7 @@ HEADROOM_BYTES = 64 * MIB
 LOAD_STEP = 1 / 8
 """Hosts whose loads differ by less than this share of their memory rank equally."""
 DRIFT_BYTES_MIN = 32 * MIB
-EXHAUSTED = "too little free memory for what the replica was using"
+EXHAUSTED = "too little free memory for what the replica was using ('gary accept' has --low-memory)"
 
 
 @dataclass(frozen=True, slots=True)

@@ -80,7 +80,7 @@ def capacity(facts: HostFacts) -> Iterable[Finding]:
         return
     warnings = [_warning(limit, found) for limit in Limit if (found := shortages(facts.capacities, limit))]
     yield from warnings or [
-        Finding("capacity", Severity.OK, "the nodes advertise enough free capacity for the loss of one host")
+        Finding("capacity", Severity.OK, "all reservations fit if a host is lost; for memory in use, see: gary what-if")
     ]
 
 

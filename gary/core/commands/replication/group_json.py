@@ -22,7 +22,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.holder.lost_writes import replaced_at_s
-from gary.host_faults import HostFault
+from gary.host_faults import HostFault, Overload
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 from gary.spec import Partition
@@ -91,6 +91,7 @@ class GroupJson:
             "restorable": [
                 {"slot": slot, "snapshot": self.snapshot(snapshot), "needs_rollback": needs_rollback}
                 for slot, snapshot, needs_rollback in update_advice(self._state, survey, self._now_s)
+                if Overload.OUT_OF_MEMORY not in self._node.cluster.overloads.get(survey.record.home, ())
             ],
             "operations": [
                 self.operation(survey, node, progress)

@@ -24,8 +24,10 @@ from gary.core.commands.replication.survey import (
 )
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.memory_needs import group_need
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.failover.records import Kind
+from gary.core.host.memory_room import MIB
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -45,6 +47,9 @@ async def promote(here: CommandedNode, command: Command, deployment: Deployment)
     json = GroupJson(here, deployment)
     plan = _plan(here, command, deployment, survey, json)
     row = _plan_row(survey, plan, json)
+    room, need = here.cluster.room(plan.target), group_need(deployment.state, survey.slots)
+    if room is not None and room.is_exhausted_by(need):
+        row["warning"] = f"{row['to']} lacks the {need.expected_bytes // MIB} MiB that it used, so it may be killed"
     if command.has_flag("dry_run"):
         return row
     if plan.risk and not command.has_flag("force"):

@@ -28,7 +28,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.memory_needs import slot_requirement
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal
 from gary.core.host.resources import AvailableResources
-from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot
+from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, service_of
 from gary.runtime.base import ContainerState
 
 
@@ -45,7 +45,7 @@ class SlotAdmission:
         restart_states: dict[Slot, RestartState],
     ) -> None:
         self.newcomers: set[Slot] = set()
-        """The slots that this node has taken from another one. ``ReplicaMemory`` removes those that have settled."""
+        """The slots from another node, and further ones of a large service. ``ReplicaMemory`` removes settled ones."""
         self._id = id
         self._node = here
         self._renumbering = renumbering
@@ -115,7 +115,8 @@ class SlotAdmission:
             promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
         draft.promise(promise)
         last = state.memory_use.get(slot)
-        if slot in state.active_promises or (last is not None and last.host != self._node.node):
+        is_large_and_new = last.host != self._node.node if last else service_of(slot) in state.memory_by_service
+        if slot in state.active_promises or is_large_and_new:
             self.newcomers.add(slot)
         if not view.owners and not self._node.retained_data.of(self._id):  # Leftover data has its own hostnames.
             assume_hostname(state, self._node.node, slot, draft)

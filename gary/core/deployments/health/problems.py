@@ -423,7 +423,7 @@ def _of_copies(state: State, group: GroupHealth, name: str, names: Naming) -> It
             cause = "a failover cannot use it"
             yield Problem(node, ProblemCode.COPY_UNREACHABLE, cause, _CHECK_HOST, f"{copy} is unreachable")
     if group.is_behind:
-        cause = "its data changes faster than it is copied, so a failover would lose more writes than usual"
+        cause = "its copies have recently been slow to arrive, so a failover may lose more writes than usual"
         fix = "check the load on the hosts' disks and network, or write less; to accept it, raise max_data_loss"
         yield Problem(group.home, ProblemCode.COPIES_BEHIND, cause, fix, f"the copies of {name} are falling behind")
     if group.unplaced or group.shortfalls:
