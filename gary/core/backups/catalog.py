@@ -27,7 +27,7 @@ from gary.spec.schedules import periods_of
 
 MANIFEST_FORMAT = 1
 ID_SIZE_BYTES = 4
-GAP_S_MIN, GAP_S_MAX = 2 * 86_400, 35 * 86_400
+GAP_S_MIN, GAP_S_MAX = 60 * 3600, 35 * 86_400
 """A backup that follows over twice the previous gap, within these limits, may come from a clock that has jumped."""
 
 
