@@ -14,15 +14,14 @@ import os
 import random
 import signal
 import time
-from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from gary import __version__
 from gary.api.key_socket import KEY_SOCKET_LIMITS, KeySocketCommands
@@ -59,15 +58,14 @@ from gary.daemon.cluster_sockets import HostSockets
 from gary.daemon.connections import HostConnections
 from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
+from gary.daemon.engine_watch import EngineWatch, Input
 from gary.daemon.event_file import EventFile
-from gary.daemon.exit_watch import ExitWatch
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of, ports_of
 from gary.daemon.host_location import locate, wait_for_new_address
 from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
 from gary.daemon.identity_check import IdentityCheck
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handlers import IoHandlers
-from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.mounts import Files
@@ -80,23 +78,20 @@ from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
 from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
 from gary.host_and_port import split_address
 from gary.host_faults import HostFault, Overload
-from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
 from gary.network.host_addresses import lan_subnets, watch_subnets
 from gary.operations import Caller
 from gary.runtime import linux_processes
 from gary.runtime.base import (
-    Capacity,
     CheckedRuntime,
+    Container,
     ContainerRuntime,
     LogChunk,
     NetworkRuntime,
-    ProgramRuntime,
     TimedLogRuntime,
     load_runtime,
 )
-from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
-from gary.runtime.other_writers import SharedRuntime
+from gary.runtime.errors import LogUnreadable, RuntimeFailure
 from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
 from gossip import (
@@ -114,14 +109,6 @@ from gossip import (
     load_transport,
 )
 
-if TYPE_CHECKING:
-    from gary.runtime.other_containers import OtherWriter
-
-ENGINE_RETRY_S = 1.0
-PROGRAMS_PAUSE_S = 3.0
-"""The interval between checks of which container processes are still alive while their engine is down."""
-OBSERVE_PAUSE_S = 0.1
-OBSERVE_PAUSES_MAX = 20
 LOG_PIECE_BYTES = 4096
 """The maximum number of bytes of container output that are passed to the agent at a time."""
 LOG_FRAME_S = 0.0002
@@ -132,8 +119,6 @@ _URGENT_REQUESTS = (ApplyNetwork, ChangeFences, FreezeContainer)
 """Clients wait for what follows these, so their answers do not wait behind documents."""
 
 _log = logging.getLogger("gary")
-Input = Callable[[Agent, float], list[Effect]]
-"""A function that passes one input to the agent at the given time, and returns the effects."""
 
 
 class Daemon:
@@ -160,14 +145,8 @@ class Daemon:
         self._logs: dict[int, asyncio.Task[None]] = {}
         self._reader_progressed = asyncio.Event()
         self._timers: dict[int, asyncio.TimerHandle] = {}
-        self._refresh_needed: dict[str, asyncio.Event] = {}
-        self._others_due: dict[str, asyncio.Event] = {}
-        self._engine_down: dict[str, asyncio.Event] = {}
-        self._exits: dict[str, ExitWatch] = {}
-        self._operations_running: Counter[str] = Counter()
-        self._listings: defaultdict[str, Listings] = defaultdict(Listings)
+        self._engines: dict[str, EngineWatch] = {}
         self._start_limiter = StartLimiter()
-        self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
         self._stalls = LoopStalls()
@@ -211,6 +190,7 @@ class Daemon:
 
     async def _start_components(self, stored: Stored, record: LocationRecord) -> None:
         self._runtimes.update(self._load_runtimes())
+        self._engines = {name: EngineWatch(name, runtime, self._enqueue) for name, runtime in self._runtimes.items()}
         identity, stored = await self._boot(stored, record.location.boot_id)
         trust = TrustState(identity.key, identity.cluster, stored.records[Table.TRUST])
         self._transport: Transport = self._make_transport(
@@ -275,16 +255,9 @@ class Daemon:
         effects = self._agent.start(self._loop.time())
         self._restore_events(self._agent)
         self._perform(effects)
-        for name, runtime in self._runtimes.items():
-            self._refresh_needed[name], self._engine_down[name] = asyncio.Event(), asyncio.Event()
-            self._others_due[name] = asyncio.Event()
-            self._spawn(self._watch(name, runtime))
-            if isinstance(runtime, SharedRuntime):
-                self._spawn(self._watch_other_writers(name, runtime))
-            if isinstance(runtime, ProgramRuntime):
-                self._spawn(self._watch_programs(name, runtime))
-                self._exits[name] = ExitWatch(runtime, partial(self._report_exits, name))
-                self._spawn(self._exits[name].run())
+        for engine in self._engines.values():
+            for loop in engine.loops():
+                self._spawn(loop)
         self._spawn(self._do_periodic_work())
         self._spawn(self._io.resources.memory.run(self._report_memory))
         self._spawn(watch_subnets(subnets, self._report_subnets))
@@ -530,9 +503,8 @@ class Daemon:
                 case CreateContainer() | StartContainer() | StopContainer():
                     self._spawn(self._operate(effect))
                 case Observe(nodes):
-                    self._nodes = nodes
-                    for refresh_needed in self._refresh_needed.values():
-                        refresh_needed.set()
+                    for engine in self._engines.values():
+                        engine.refresh(nodes)
                 case Reply():
                     self._reply(effect)
                 case Notify(event):
@@ -608,37 +580,40 @@ class Daemon:
         pass_on(lambda agent, now: agent.answered(effect.number, answer, now))
 
     async def _operate(self, effect: CreateContainer | StartContainer | StopContainer) -> None:
-        runtime = self._runtimes[effect.runtime]
-        container, reason = None, ""
-        self._operations_running[effect.runtime] += 1
+        engine, container, reason = self._engines[effect.runtime], None, ""
         try:
-            match effect:
-                case CreateContainer(request=request):
-                    async with self._start_guard.admit(runtime, request):
-                        redirected = await self._data.redirected(runtime, request, runs=False)
-                        container = await runtime.create(self._sockets.mounted(redirected))
-                    if request.service.fixed_ports:
-                        # Refresh the container list: whether the new container may replace the running one depends on
-                        # which containers now use its ports.
-                        await self._list_containers(effect.runtime, await runtime.capacity())
-                case StartContainer(request=request):
-                    async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
-                        redirected = await self._data.redirected(runtime, request, runs=True)
-                        with if_overdue(SLOW_START_S, self._report_slow_start):
-                            container = await runtime.start(self._sockets.mounted(redirected))
-                case StopContainer(container_id=container_id, grace_s=grace_s):
-                    await runtime.stop(container_id, grace_s)
-                    self._listings[effect.runtime].record(container_id, None)
-                    self._io.resources.memory.check()
+            with engine.operation():
+                container = await self._change_container(effect)
         except RuntimeFailure as error:
             reason = str(error)
-        finally:
-            self._operations_running[effect.runtime] -= 1
         if container is not None:
-            self._listings[effect.runtime].record(container.id, container)
+            engine.listings.record(container.id, container)
         self._enqueue(lambda agent, now: agent.operated(effect.operation, container, reason, now))
-        if container is not None and effect.runtime in self._exits and not self._operations_running[effect.runtime]:
-            await self._exits[effect.runtime].check()
+        if container is not None:
+            await engine.note_start()
+
+    async def _change_container(self, effect: CreateContainer | StartContainer | StopContainer) -> Container | None:
+        runtime, engine = self._runtimes[effect.runtime], self._engines[effect.runtime]
+        match effect:
+            case CreateContainer(request=request):
+                async with self._start_guard.admit(runtime, request):
+                    redirected = await self._data.redirected(runtime, request, runs=False)
+                    container = await runtime.create(self._sockets.mounted(redirected))
+                if request.service.fixed_ports:
+                    # Refresh the container list: whether the new container may replace the running one depends on
+                    # which containers now use its ports.
+                    await engine.list_containers(await runtime.capacity())
+                return container
+            case StartContainer(request=request):
+                async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
+                    redirected = await self._data.redirected(runtime, request, runs=True)
+                    with if_overdue(SLOW_START_S, self._report_slow_start):
+                        return await runtime.start(self._sockets.mounted(redirected))
+            case StopContainer(container_id=container_id, grace_s=grace_s):
+                await runtime.stop(container_id, grace_s)
+                engine.listings.record(container_id, None)
+                self._io.resources.memory.check()
+                return None
 
     async def _read_logs(self, effect: ReadLogs) -> None:
         agent = self._agent
@@ -679,7 +654,7 @@ class Daemon:
             HostWatch(
                 runtime,
                 self._config.stores_dir,
-                self._engine_down[name].is_set,
+                self._engines[name].is_down,
                 self._spawn,
                 partial(self._report_fault, f"watch:{name}"),
                 timing_write=self._overloads.timing_write,
@@ -713,113 +688,11 @@ class Daemon:
     def _report_slow_start(self) -> None:
         self._enqueue(Agent.start_is_slow)
 
-    # Watching the container engines
-
-    async def _watch(self, name: str, runtime: ContainerRuntime) -> None:
-        """Report the containers of ``runtime`` to the agent on every change and on request. Retry on failure."""
-        while True:
-            try:
-                await self._follow_events(name, runtime)
-            except RuntimeFailure as error:
-                self._report_containers(name, None, None, str(error))
-                if name in self._exits:
-                    self._exits[name].await_engine()
-            await asyncio.sleep(ENGINE_RETRY_S)
-
-    async def _watch_programs(self, name: str, runtime: ProgramRuntime) -> None:
-        """While the engine is down, periodically report to the agent which containers still have a running process."""
-        while True:
-            await self._engine_down[name].wait()
-            self._report_programs(name, await runtime.living())
-            await asyncio.sleep(PROGRAMS_PAUSE_S)
-
-    def _report_programs(self, name: str, living: Collection[str]) -> None:
-        self._enqueue(lambda agent, now: agent.programs_seen(name, living, now))
-
-    def _report_exits(self, name: str, exited: Collection[str]) -> None:
-        # While the runtime lists the containers of one node ID, it does not know those of the others.
-        known = exited if len(self._nodes) == 1 else ()
-        self._enqueue(lambda agent, now: agent.programs_exited(name, known, now))
-
-    async def _follow_events(self, name: str, runtime: ContainerRuntime) -> None:
-        capacity = await runtime.capacity()
-        async with aclosing(runtime.changes()) as changes:
-            await anext(changes)
-            listening = self._loop.create_task(
-                _set_on_each(changes, self._refresh_needed[name], self._others_due[name])
-            )
-            # The end of the stream also ends a listing, which ``docker.socket`` would keep for the next engine.
-            tasks = listening, self._loop.create_task(self._list_on_request(name, capacity))
-            try:
-                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-                for task in done:
-                    task.result()
-            finally:
-                for task in tasks:
-                    task.cancel()
-                await asyncio.gather(*tasks, return_exceptions=True)
-        raise EngineUnavailable(name, "the event stream closed")
-
-    async def _list_on_request(self, name: str, capacity: Capacity | None) -> None:
-        while True:
-            if name in self._exits:
-                self._exits[name].await_engine()
-            await self._debounce(name)
-            self._refresh_needed[name].clear()
-            await self._list_containers(name, capacity)
-            capacity = None  # None tells the agent to keep the last reported capacity.
-            await self._refresh_needed[name].wait()
-
-    async def _list_containers(self, name: str, capacity: Capacity | None) -> None:
-        with self._listings[name].during() as corrected:
-            found = [c for node in self._nodes for c in await self._runtimes[name].containers(node)]
-        containers = corrected(found)
-        self._report_containers(name, containers, capacity, "")
-        if name in self._exits:
-            await self._exits[name].listed(containers)
-        self._others_due[name].set()
-
-    async def _watch_other_writers(self, name: str, runtime: SharedRuntime) -> None:
-        """Report the containers outside Gary after each event and listing. A stuck one must not delay listings."""
-        while True:
-            await self._others_due[name].wait()
-            self._others_due[name].clear()
-            try:
-                self._report_other_writers(await runtime.other_writers())
-            except RuntimeFailure as error:
-                _log.warning("cannot list the containers outside Gary: %s", error)
-
-    def _report_other_writers(self, others: Sequence[OtherWriter]) -> None:
-        self._enqueue(lambda agent, now: agent.other_writers_seen(others, now))
-
-    async def _debounce(self, name: str) -> None:
-        """Wait briefly for running container operations to finish, so that one listing covers a burst of events.
-
-        The delay is harmless, because the agent receives the results of its own operations directly.
-        """
-        for _ in range(OBSERVE_PAUSES_MAX):
-            await asyncio.sleep(OBSERVE_PAUSE_S)
-            if not self._operations_running[name]:
-                return
-
-    def _report_containers(self, name: str, containers: Any, capacity: Any, reason: str) -> None:
-        if containers is None:
-            self._engine_down[name].set()
-        else:
-            self._engine_down[name].clear()
-        self._enqueue(lambda agent, now: agent.observed(name, containers, capacity, now, reason))
-
 
 def _problem_gauges(agent: Agent) -> Mapping[str, Value]:
     from gary.core.commands.problem_json import problem_gauges
 
     return problem_gauges(agent.here)
-
-
-async def _set_on_each(changes: AsyncGenerator[None, None], *events: asyncio.Event) -> None:
-    async for _ in changes:
-        for event in events:
-            event.set()
 
 
 def run(config: AgentConfig) -> int:
