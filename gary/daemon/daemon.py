@@ -16,7 +16,7 @@ import signal
 import time
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing
 from dataclasses import replace
 from functools import partial
 from ipaddress import IPv4Network
@@ -60,9 +60,10 @@ from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.engine_watch import EngineWatch, Input
 from gary.daemon.event_file import EventFile
+from gary.daemon.handler_imports import HandlerImports
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of, ports_of
 from gary.daemon.host_location import locate, wait_for_new_address
-from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
+from gary.daemon.host_watch import SLOW_WRITE_S, WRITE_S_MAX, HostWatch, if_overdue
 from gary.daemon.identity_check import IdentityCheck
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handlers import IoHandlers
@@ -71,7 +72,6 @@ from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.mounts import Files
 from gary.daemon.network_requirements import wait_until_installed
 from gary.daemon.networks import HostNetworks
-from gary.daemon.overload_watch import OverloadWatch
 from gary.daemon.own_memory import OwnMemory
 from gary.daemon.resources import HostResources
 from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
@@ -150,7 +150,7 @@ class Daemon:
         self._command = 0
         self._metrics = Metrics()
         self._stalls = LoopStalls()
-        self._overloads = OverloadWatch(self._report_overload)
+        self._handlers = HandlerImports()
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
@@ -259,7 +259,7 @@ class Daemon:
             for loop in engine.loops():
                 self._spawn(loop)
         self._spawn(self._do_periodic_work())
-        self._spawn(self._io.resources.memory.run(self._report_memory))
+        self._spawn(self._io.resources.memory.run(self._report_memory, self._report_overload))
         self._spawn(watch_subnets(subnets, self._report_subnets))
         self._spawn(self._restart_at_new_address(self._agent, record))
         if self._network is not None:
@@ -412,6 +412,7 @@ class Daemon:
         self, op: str, args: dict[str, object], caller: Caller = Caller.SOCKET
     ) -> AsyncGenerator[Mapping[str, object], None]:
         assert self._agent is not None
+        await self._handlers.load(op, caller)
         self._command += 1
         number = self._command
         replies = self._replies[number] = Replies(number)
@@ -560,7 +561,7 @@ class Daemon:
             reason = ""
             if writes:
                 try:
-                    with if_overdue(WRITE_S_MAX, self._report_hung_write), self._overloads.timing_write():
+                    with if_overdue(WRITE_S_MAX, self._report_hung_write), self._timing_write():
                         await self._loop.run_in_executor(self._disk, self._storage.write, writes)
                 except StorageFailed as error:
                     reason = str(error)
@@ -657,18 +658,20 @@ class Daemon:
                 self._engines[name].is_down,
                 self._spawn,
                 partial(self._report_fault, f"watch:{name}"),
-                timing_write=self._overloads.timing_write,
+                timing_write=self._timing_write,
             )
             for name, runtime in self._runtimes.items()
             if isinstance(runtime, CheckedRuntime)
         ]
         while True:
-            self._spawn(self._overloads.check_memory())
             await asyncio.sleep(TRIM_INTERVAL_S)
             self._own_memory.trim()
             self._io.resources.memory.check()
             for watch in watches:
                 watch.check()
+
+    def _timing_write(self) -> AbstractContextManager[None]:
+        return if_overdue(SLOW_WRITE_S, partial(self._report_overload, Overload.DISK_SATURATED))
 
     def _report_fault(self, source: str, fault: HostFault, error: str) -> None:
         self._enqueue(lambda agent, now: agent.host_checked(fault, error, source, now))

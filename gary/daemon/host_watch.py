@@ -16,6 +16,8 @@ from gary.runtime.base import CheckedRuntime
 from gary.runtime.errors import EngineUnavailable
 
 PING_S_MAX = 8.0
+SLOW_WRITE_S = 2.0
+"""A small synced write that takes this long has waited behind many others."""
 WRITE_S_MAX = 20.0
 """A disk that takes longer for one small write is taken to hang."""
 ROUNDS_PER_WRITE = 2

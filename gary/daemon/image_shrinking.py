@@ -12,6 +12,7 @@ from gary.data.errors import DataError
 from gary.data.sandbox import error_text, kill
 from gary.data.store_disks import ImageDisk
 from gary.data.stores import Stores
+from gary.memory_protection import unprotected
 
 EVERY_S = 60.0
 BALANCES_MAX: Final = 16
@@ -40,7 +41,13 @@ async def keep_small(stores: Stores) -> None:
 async def _run(command: list[str]) -> None:
     nothing = asyncio.subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=nothing, stdout=nothing, stderr=asyncio.subprocess.PIPE, env={}, start_new_session=True
+        *unprotected(),
+        *command,
+        stdin=nothing,
+        stdout=nothing,
+        stderr=asyncio.subprocess.PIPE,
+        env={},
+        start_new_session=True,
     )
     try:
         _, errors = await process.communicate()

@@ -1,4 +1,4 @@
-"""Measure the memory of this host and its containers for placement, and choose the kernel's first OOM victims."""
+"""Measure the memory of this host and its containers, and choose the kernel's first OOM victims."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from collections.abc import Callable, Collection, Mapping
 from gary.core.host.memory_room import MemorySample
 from gary.core.io.io_requests import SetOomVictims
 from gary.daemon.io_failures import fails_with
+from gary.host_faults import Overload
 from gary.runtime.base import ContainerRuntime, LocalRuntime
 from gary.runtime.container_memory import VICTIM_SCORE, oom_score, replace_oom_score, used_by_container
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.host_memory import host_memory
+from gary.runtime.host_memory import MemoryPressure, host_memory, memory_pressure
 
 _log = logging.getLogger("gary")
 
@@ -27,20 +28,24 @@ class MemoryWatch:
         """Measure again soon."""
         self._is_due.set()
 
-    async def run(self, report: Callable[[MemorySample | None], None]) -> None:
+    async def run(self, report: Callable[[MemorySample | None], None], overloaded: Callable[[Overload], None]) -> None:
         """Report a sample now and after each ``check``, or None if the host cannot be measured."""
-        has_failed = False
+        has_failed, before = False, None
         while any(isinstance(runtime, LocalRuntime) for runtime in self._runtimes.values()):
             self._is_due.clear()
             try:
                 raised, pids = set(self._original_scores), await self._pids()
                 for id in raised - pids.keys():
                     self._original_scores.pop(id, None)
-                sample = await asyncio.to_thread(_sample, pids)
+                sample, pressure = await asyncio.to_thread(_sample, pids)
             except (OSError, ValueError, RuntimeFailure) as error:
                 sample = None
                 if not has_failed:
                     _log.warning("cannot measure the host's memory, so only reservations count: %s", error)
+            else:
+                if pressure.is_exhausted_since(before or pressure):
+                    overloaded(Overload.OUT_OF_MEMORY)
+                before = pressure
             has_failed = sample is None
             report(sample)
             await self._is_due.wait()
@@ -67,7 +72,7 @@ class MemoryWatch:
         return pids
 
 
-def _sample(pids: Mapping[str, int]) -> MemorySample:
+def _sample(pids: Mapping[str, int]) -> tuple[MemorySample, MemoryPressure]:
     # In this order, what a container allocates between the two readings counts twice instead of not at all.
     containers, host = used_by_container(pids), host_memory()
-    return MemorySample(host.total_bytes, host.available_bytes, host.free_swap_bytes, containers)
+    return MemorySample(host.total_bytes, host.available_bytes, host.free_swap_bytes, containers), memory_pressure(host)

@@ -8,12 +8,12 @@ All functions block, and raise ``OSError`` or ``ValueError`` if the kernel's fil
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from gary.runtime.host import memory_bytes
-
+AVAILABLE_SHARE_MIN = 0.03
 PROC = Path("/proc")
 CGROUPS = Path("/sys/fs/cgroup")
 _LIMIT_FILES = ("memory.max", "memory.limit_in_bytes")
@@ -34,17 +34,41 @@ class HostMemory:
     free_swap_bytes: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class MemoryPressure:
+    """``kills`` counts those for a container's own limit too. ``reclaims``: how often the host had no free page."""
+
+    available_share: float
+    kills: int
+    reclaims: int
+
+    def is_exhausted_since(self, before: MemoryPressure) -> bool:
+        has_killed = self.kills > before.kills and self.reclaims > before.reclaims
+        return has_killed or self.available_share < AVAILABLE_SHARE_MIN
+
+
 def host_memory(proc: Path = PROC, cgroups: Path = CGROUPS) -> HostMemory:
     """Return the lower of the machine's memory and the limits above this process, with cgroup v1, v2 or neither."""
-    machine, available, swap = (
-        memory_bytes(proc / "meminfo", name) for name in ("MemTotal", "MemAvailable", "SwapFree")
-    )
+    sizes_kb = _numbers(proc / "meminfo", "(?:MemTotal|MemAvailable|SwapFree):")
+    machine, available, swap = (1024 * size_kb for size_kb in sizes_kb.values())
     limits = [(limit, cgroup) for limit, cgroup in _limits_above(proc, cgroups) if limit <= machine]
     if not limits:
         return HostMemory(machine, available, None, swap)
     total, limiting = min(limits)
     available = min(available, *(limit - used_bytes(cgroup) for limit, cgroup in limits))
     return HostMemory(total, max(0, available), limiting)
+
+
+def memory_pressure(memory: HostMemory, proc: Path = PROC) -> MemoryPressure:
+    counters = _numbers(proc / "vmstat", r"oom_kill|allocstall\w*")
+    kills = counters.pop("oom_kill", 0)
+    if memory.cgroup is None:
+        reclaims = sum(counters.values())
+    elif (failures := memory.cgroup / "memory.failcnt").exists():
+        reclaims = int(failures.read_text())
+    else:
+        reclaims = _numbers(memory.cgroup / "memory.events.local", "max").get("max", 0)
+    return MemoryPressure(memory.available_bytes / memory.total_bytes, kills, reclaims)
 
 
 def memory_cgroup(process: Path, cgroups: Path = CGROUPS) -> Path | None:
@@ -74,3 +98,8 @@ def _limits_above(proc: Path, cgroups: Path) -> Iterator[tuple[int, Path]]:
         for file in (cgroup / name for name in _LIMIT_FILES):
             if file.exists() and (limit := file.read_text().strip()) != "max":
                 yield int(limit), cgroup
+
+
+def _numbers(file: Path, names: str) -> dict[str, int]:
+    """Return the lines whose name matches ``names``, in the file's order."""
+    return {name: int(number) for name, number in re.findall(rf"^({names}) +(\d+)", file.read_text(), re.MULTILINE)}

@@ -36,6 +36,7 @@ from gary.runtime.base import (
 )
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
 from gary.runtime.host import listening_ports, memory_bytes
+from gary.runtime.loop_thread import OwnLoop, on_own_loop, streams_on_own_loop
 from gary.runtime.process_commands import Program, check_ports, program_of, signal_number
 from gary.runtime.process_records import CorruptRecordError, Record, Records, Run
 from gary.spec import SpecError
@@ -58,7 +59,7 @@ REAP_S_MAX: Final = 1.0
 CHECK_OUTPUT_BYTES_MAX: Final = 500
 
 
-class ProcessRuntime:
+class ProcessRuntime(OwnLoop):
     """A ``ContainerRuntime`` that runs plain processes and keeps their state under ``directory``.
 
     Only one runtime at a time may modify a directory. Others may read it.
@@ -81,6 +82,7 @@ class ProcessRuntime:
     def name(self) -> str:
         return "process"
 
+    @on_own_loop
     async def capacity(self) -> Capacity:
         """Return the host's resources and used ports.
 
@@ -104,13 +106,16 @@ class ProcessRuntime:
         except (OSError, ValueError) as error:
             raise EngineUnavailable(self.name, f"cannot read the host's resources: {error}") from error
 
+    @on_own_loop
     async def containers(self, node: str | None) -> Sequence[Container]:
         seen = self._refresh()
         return [_container(record, run) for record, run in seen if node is None or record.labels.node == node]
 
+    @on_own_loop
     async def create(self, request: StartRequest) -> Container:
         return await self._ensure(request, runs=False)
 
+    @on_own_loop
     async def start(self, request: StartRequest) -> Container:
         return await self._ensure(request, runs=True)
 
@@ -144,6 +149,7 @@ class ProcessRuntime:
             else:
                 return self._run(record, program)
 
+    @on_own_loop
     async def stop(self, container_id: str, grace_s: float) -> None:
         stop = self._stops.get(container_id)
         if stop is None:
@@ -158,6 +164,7 @@ class ProcessRuntime:
             raise StopFailed("the runtime was closed")
         stop.result()
 
+    @streams_on_own_loop
     async def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
@@ -192,8 +199,9 @@ class ProcessRuntime:
             await asyncio.sleep(FOLLOW_INTERVAL_S)
 
     async def main_processes(self, container_ids: Collection[str] | None = None) -> Mapping[str, int]:
-        return {id: pid for id, pid in self._leaders.items() if container_ids is None or id in container_ids}
+        return {id: pid for id, pid in self._leaders.copy().items() if container_ids is None or id in container_ids}
 
+    @on_own_loop
     async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
         seen = self._refresh(lambda record: record.id in container_ids)
         leaders = {record.id: run.process for record, run in seen if run and linux_processes.is_alive(run.process)}
@@ -213,6 +221,7 @@ class ProcessRuntime:
             for id, processes in found.items()
         }
 
+    @streams_on_own_loop
     async def changes(self) -> AsyncGenerator[None, None]:
         changed = asyncio.Event()
         self._listeners.append(changed)
@@ -226,6 +235,7 @@ class ProcessRuntime:
             self._listeners.remove(changed)
         raise EngineUnavailable(self.name, "the runtime was closed")
 
+    @on_own_loop
     async def close(self) -> None:
         self._is_closed = True
         tasks = [*self._monitors.values(), *self._stops.values()]

@@ -27,6 +27,10 @@ _ALWAYS_LOADED = (ops.VERSION, ops.CONTENT_HOLDINGS)
 """Failover must not wait for an import, and an agent that cannot load code must still tell its version."""
 
 
+def module_of(handler: str) -> str:
+    return f"{__package__}.{handler.partition(':')[0]}"
+
+
 class Commands:
     """The command dispatcher of one node. It imports a handler on first use, so an unused one takes no memory.
 
@@ -74,9 +78,8 @@ class Commands:
 
     def load(self, name: str) -> Callable[..., Awaitable[Json]]:
         """Return the handler with this name in the table. Raises ``ImportError``."""
-        module, _, function = name.partition(":")
-        class_name, _, function = function.rpartition(".")
-        owner: Any = import_module(f"{__package__}.{module}")
+        class_name, _, function = name.partition(":")[2].rpartition(".")
+        owner: Any = import_module(module_of(name))
         if class_name:
             kind = getattr(owner, class_name)
             owner = self._shared.get(kind) or self._shared.setdefault(kind, kind())

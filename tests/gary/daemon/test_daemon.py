@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 import signal
 import socket
 import sys
 import tempfile
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
@@ -18,11 +20,14 @@ import pytest
 from gary.cli.demo.cluster import free_ports
 from gary.config import AgentConfig
 from gary.core.agent import Agent
+from gary.core.commands.dispatch import module_of
 from gary.core.io.effects import Effect
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import MeasureLogs, RequestIo
 from gary.daemon.daemon import Daemon
+from gary.host_faults import Overload
 from gary.network.memory import MemoryNetwork, MemoryWire
+from gary.operations import NODES, Caller
 from gary.runtime import linux_processes
 from gary.runtime.process import live_processes
 from gary.spec import Constraint, Port, RuntimeName, Service, Spec, to_json
@@ -164,3 +169,34 @@ async def test_freed_memory_is_returned_to_the_system(monkeypatch: pytest.Monkey
         blocks = blocks[::10]  # The rest leaves holes in the heap, which glibc does not return by itself.
         while resident_mb(os.getpid()) > before_mb - 20:  # noqa: ASYNC110 - nothing signals it
             await asyncio.sleep(0.01)
+
+
+async def test_a_slow_write_is_reported_before_it_ends(monkeypatch):
+    is_reported, write, seen = threading.Event(), SqliteStorage.write, []
+
+    def overload_seen(agent, overload, now):
+        seen.append(overload)
+        is_reported.set()
+        return []
+
+    async with daemon() as started:
+        monkeypatch.setattr("gary.daemon.daemon.SLOW_WRITE_S", 0.01)
+        monkeypatch.setattr(Agent, "overload_seen", overload_seen)
+        monkeypatch.setattr(SqliteStorage, "write", lambda *arguments: is_reported.wait(10) and write(*arguments))
+        await answer(started, "deploy", {"spec": to_json(Spec("shop", (program("", replicas=0),)))})
+    assert Overload.DISK_SATURATED in seen
+
+
+async def test_the_code_of_a_command_is_not_read_on_the_agents_loop(monkeypatch):
+    name, threads = module_of(NODES.handler_for(Caller.SOCKET)), []
+
+    class Finder:
+        def find_spec(self, wanted, *_):
+            threads.extend([threading.current_thread()] * (wanted == name))
+
+    async with daemon() as started:
+        monkeypatch.setattr(name, importlib.import_module(name))  # Later tests get the original module again.
+        monkeypatch.delitem(sys.modules, name)
+        monkeypatch.setattr(sys, "meta_path", [Finder(), *sys.meta_path])
+        await answer(started, NODES.name, {})
+    assert [thread is threading.current_thread() for thread in threads] == [False]

@@ -6,11 +6,10 @@ import sys
 
 import pytest
 
-from gary.daemon import overload_watch, slow_checks
+from gary.daemon import slow_checks
 from gary.daemon.loop_stalls import LoopStalls
-from gary.daemon.overload_watch import OverloadWatch, sample_memory
 from gary.data.snapshots import WriteCheck
-from gary.host_faults import Overload
+from gary.runtime.host_memory import host_memory, memory_pressure
 
 CHILDREN = """
 import asyncio, subprocess
@@ -56,16 +55,9 @@ def test_the_host_is_out_of_memory_only_if_its_own_memory_ran_out(
     def sample(available_kb, kills, reclaims):
         (tmp_path / "meminfo").write_text(f"MemTotal: 1000 kB\nMemAvailable: {available_kb} kB\nSwapFree: 0 kB\n")
         (tmp_path / "vmstat").write_text(f"allocstall_normal 4\nallocstall_movable {reclaims}\noom_kill {kills}\n")
-        return sample_memory(tmp_path, tmp_path)
+        return memory_pressure(host_memory(tmp_path, tmp_path), tmp_path)
 
     assert sample(available_kb, kills, reclaims).is_exhausted_since(sample(500, 0, 0)) == is_exhausted
-
-
-async def test_a_slow_write_is_reported_before_it_ends(monkeypatch):
-    monkeypatch.setattr(overload_watch, "SLOW_WRITE_S", 0.01)
-    seen = asyncio.Queue()
-    with OverloadWatch(seen.put_nowait).timing_write():
-        assert await asyncio.wait_for(seen.get(), 30) is Overload.DISK_SATURATED
 
 
 async def test_a_waiting_write_check_passes_only_while_the_device_makes_progress(monkeypatch):

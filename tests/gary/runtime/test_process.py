@@ -8,6 +8,7 @@ import logging
 import os
 import signal
 import sys
+import threading
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from dataclasses import asdict, replace
@@ -477,3 +478,15 @@ async def test_closing_stops_no_container_and_leaves_no_task(bench: Bench) -> No
     assert asyncio.all_tasks() == {asyncio.current_task()}
     (found,) = await bench.open().containers(bench.node)
     assert found.state is ContainerState.RUNNING
+
+
+async def test_a_disk_that_does_not_answer_does_not_stall_the_callers_loop(bench, monkeypatch):
+    loop, disk_answers, refresh = asyncio.get_running_loop(), threading.Event(), process_records.Records.refresh
+
+    def blocked_refresh(records):
+        loop.call_soon_threadsafe(disk_answers.set)
+        assert disk_answers.wait(PATIENCE_S)
+        return refresh(records)
+
+    monkeypatch.setattr(process_records.Records, "refresh", blocked_refresh)
+    assert await bench.open().containers(None) == []
