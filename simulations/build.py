@@ -41,6 +41,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
         or any(group.networks or group.frontends for group in scenario.deployments),
         subnets=_subnets(scenario),
     )
+    cluster.transfer_service.stores.changed_bytes = scenario.disks.changed_bytes
     hosts: list[tuple[Host, Hosts]] = []
     zones = scenario.topology.zones
     in_zone = dict.fromkeys(zones, 0)

@@ -33,6 +33,8 @@ BATCH = 16
 BAD_DAY = "bad-day"
 MIXED_EVERY = 8
 """One in this many seeds runs a cluster with mixed Gary versions."""
+LOADED_EVERY = 7
+"""In one of this many seeds, replicated data changes fast enough for the snapshot schedule under load."""
 REPLICATED_DATA = "replicated-data"
 BROKEN_HOSTS = "broken-hosts"
 FLOATING_ADDRESS = "floating-address"
@@ -128,7 +130,8 @@ def bad_day(seed: int) -> Overrides:
 def replicated_data(seed: int) -> Overrides:
     """Return the overrides of the ``replicated-data`` scenario for ``seed``."""
     mode = "deployments.0.replicate", _MODES[seed % len(_MODES)]
-    return Overrides(seed=seed, sets=(mode, *_SHAPES[seed % len(_SHAPES)]))
+    load = () if seed % LOADED_EVERY else (("disks.changed", "10MB"),)
+    return Overrides(seed=seed, sets=(mode, *_SHAPES[seed % len(_SHAPES)], *load))
 
 
 def broken_hosts(seed: int) -> Overrides:

@@ -98,6 +98,7 @@ class SnapshotStores:
         self.failing: set[Host] = set()
         self.hanging: set[Host] = set()
         self.is_quiet = False
+        self.changed_bytes = CHANGED_BYTES
         self.full_pull_s = FULL_PULL_S
         self._interrupted: dict[SimulatedStore, tuple[object, int]] = {}
         """What each store's last pull was for, if it was interrupted, and how many steps it had taken."""
@@ -283,7 +284,9 @@ class SnapshotStores:
             key: tuple(run._replace(until_s=now) if run in writing else run for run in runs)
             for key, runs in live.contents.items()
         }
-        written_bytes = CHANGED_BYTES + max((each.written_bytes for each, _ in store.snapshots.values()), default=0)
+        written_bytes = self.changed_bytes + max(
+            (each.written_bytes for each, _ in store.snapshots.values()), default=0
+        )
         snapshot = StoredSnapshot(request.name, request.note, SIZE_BYTES, written_bytes)
         store.snapshots[request.name] = snapshot, Tree(contents, dict(live.imprints))
         self.blocks[store].derive(request.name, LIVE)
@@ -341,7 +344,7 @@ class SnapshotStores:
                 step += 1
             if reason:
                 self._interrupted[store] = subject, step
-                return Interruption(reason, step * CHANGED_BYTES)
+                return Interruption(reason, step * self.changed_bytes)
         finally:
             self._being_sent.subtract(sent)
         read = self.blocks[source.data.stores[request.store]]
@@ -354,7 +357,7 @@ class SnapshotStores:
         self._changed(host, request)
         listing = self._listing(host, request.store)
         yield CHANGE_S
-        return PulledSnapshot(listing, CHANGED_BYTES if request.parent else SIZE_BYTES)
+        return PulledSnapshot(listing, self.changed_bytes if request.parent else SIZE_BYTES)
 
     def _check_transfer(self, host: Host, source: Host, request: PullSnapshot) -> Steps[str]:
         """Return why the connection is lost, or an empty string. Raise for other faults."""

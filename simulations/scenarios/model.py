@@ -102,11 +102,15 @@ class Engines:
 
 @dataclass(frozen=True, slots=True)
 class Disks:
-    """Disk latency: a write takes ``write_s``, and with probability ``stalls`` it takes ``stall_s`` longer."""
+    """Disk latency: a write takes ``write_s``, and with probability ``stalls`` it takes ``stall_s`` longer.
+
+    ``changed_bytes``: the difference between two successive snapshots of replicated data.
+    """
 
     write_s: Span = (0.001, 0.004)
     stalls: Share = 0.0
     stall_s: Seconds = 0.5
+    changed_bytes: Bytes = 100_000
 
 
 @dataclass(frozen=True, slots=True)

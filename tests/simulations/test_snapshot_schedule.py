@@ -117,7 +117,7 @@ def test_an_explicit_interval_is_kept(replicate):
 def test_copies_keep_up_with_a_lasting_load(monkeypatch, pull_s, changed_bytes, age_s):
     world = World()
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", pull_s)
-    monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", changed_bytes)
+    world.stores.changed_bytes = changed_bytes
     world.cluster.run(10.0)
     assert not world.cluster.run_until(lambda: world.home.agent.gauges()["copy_age_seconds"] > age_s, 90.0)
 
