@@ -19,29 +19,29 @@ from gary.data.stores import Stores
 EVERY_S = 1.0
 BUSY_S: Final = 30.0
 """For this long after a change, the checks are five times as frequent."""
-RETRY_S: Final = 60.0
 
 _log = logging.getLogger("gary")
 
 
 async def follow_space(stores: Stores) -> None:
     """Run until cancelled."""
-    changed_at, failed_at = -math.inf, dict[ImageDisk, float]()
+    changed_at, failing = -math.inf, set[ImageDisk]()
 
     def check(images: list[ImageDisk]) -> bool:
         has_changed = False
         for image in images:
             try:
                 has_changed |= image.follow_space()
+                failing.discard(image)
             except OSError as error:
-                failed_at[image] = time.monotonic()
-                _log.warning("cannot resize the disk image in %s: %s", image.directory, paths.describe(error))
+                if image not in failing:
+                    _log.warning("cannot resize the disk image in %s: %s", image.directory, paths.describe(error))
+                failing.add(image)
         return has_changed
 
     while True:
         await asyncio.sleep(EVERY_S / 5 if time.monotonic() < changed_at + BUSY_S else EVERY_S)
-        since = time.monotonic() - RETRY_S
-        images = [each for each in stores.images() if each.is_live and failed_at.get(each, since) <= since]
+        images = [each for each in stores.images() if each.is_live]
         if not images:
             continue
         if await asyncio.to_thread(check, images):

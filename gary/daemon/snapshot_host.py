@@ -129,8 +129,7 @@ class SnapshotHost:
 
     def _written_bytes(self, store: Store) -> asyncio.Future[int]:
         def read() -> int:
-            disk = self._stores.find(store).disk
-            return int(activity.written_bytes) if disk.root.is_mount() and (activity := disk.activity()) else 0
+            return self._stores.find(store).disk.written_bytes()
 
         return asyncio.get_running_loop().run_in_executor(self._check_threads, read)
 
@@ -205,9 +204,14 @@ class SnapshotHost:
     def _check(self, store: Store) -> WriteCheck:
         directory = self._stores.find(store)
         error, disk = write_error(directory.path, may_be_full=True), directory.disk
-        if not error or directory.is_full:
+        if not error or (directory.is_full and not disk.is_read_only):
             return WriteCheck()
-        return WriteCheck(error, isinstance(disk, ImageDisk) and not write_error(disk.directory))
+        if not isinstance(disk, ImageDisk) or write_error(disk.directory, may_be_full=True):
+            return WriteCheck(error)
+        # An error lets the holders take over without the last writes, so a lack of space must not count as one.
+        if disk.is_read_only_for_space:
+            return WriteCheck(needs_remount=disk.has_room_for_chunks())
+        return WriteCheck(error, needs_remount=True) if disk.has_room_for_chunks() else WriteCheck()
 
     def _close(self, store: Store) -> None:
         if self._check(store).needs_remount:  # Another store in the same image may have asked first.

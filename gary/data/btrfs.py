@@ -162,8 +162,17 @@ def has_changed(path: Path, after_transaction: int) -> bool:
 
 def has_unwritten_data(path: Path) -> bool:
     """Whether any file of the file system has data that is only in the page cache, or is on its way to the disk."""
+    return int((_in_sysfs(path) / "allocation/data/bytes_may_use").read_bytes()) > 0
+
+
+def device_written_bytes(path: Path) -> int:
+    """Return what all devices of the file system have finished writing. This waits for none of them."""
+    return sum(int((each / "stat").read_bytes().split()[6]) * 512 for each in (_in_sysfs(path) / "devices").iterdir())
+
+
+def _in_sysfs(path: Path) -> Path:
     (id,) = _FILE_SYSTEM_INFO.unpack(_call(path, _OUT, 31, bytes(_FILE_SYSTEM_INFO.size)))
-    return int(Path(f"/sys/fs/btrfs/{uuid.UUID(bytes=id)}/allocation/data/bytes_may_use").read_bytes()) > 0
+    return Path("/sys/fs/btrfs", str(uuid.UUID(bytes=id)))
 
 
 def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:

@@ -15,6 +15,7 @@ from typing import Final
 from gary.data import btrfs, paths
 from gary.data.image_sizes import Sizes
 from gary.data.snapshots import MIB
+from gary.data.withheld_space import WithheldSpace
 from gary.syscalls import fallocate
 
 _LOOP_SET_CAPACITY: Final = 0x4C07
@@ -27,6 +28,7 @@ class ImageFile:
 
     def __init__(self, path: Path, root: Path, host_free_bytes: int) -> None:
         self.reserved_bytes = 0
+        self.withheld = WithheldSpace(root)
         self._path = path
         self._root = root
         self._host_free_bytes = host_free_bytes
@@ -52,7 +54,38 @@ class ImageFile:
 
     def unbacked_bytes(self) -> int:
         """Return the file system's free space for which the host has no room."""
-        return max(0, btrfs.device(self._root).size_bytes - self.limits().size_bytes)
+        return max(0, btrfs.device(self._root).size_bytes - self.limits().size_bytes - self.withheld.size_bytes)
+
+    def chunks_end(self) -> int:
+        """Return where the last chunk ends. After a failed write of metadata, only their total may be known."""
+        try:
+            return btrfs.last_chunk(self._root).stop
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            device = btrfs.device(self._root)
+            return device.size_bytes - device.unallocated_bytes
+
+    def reserve_chunks(self, *, is_live: bool) -> bool:
+        """Return False if the host has no room for a chunk of live data. Then the image's free space is withheld.
+
+        btrfs may write anywhere in its chunks. A write that the host refuses would give the service an IO error.
+        """
+        if (end := self.chunks_end()) > self.reserved_bytes:
+            with _if_there_is_room():
+                self._reserve(self.reserved_bytes, end)
+                self.reserved_bytes = end
+        if end <= self.reserved_bytes or not is_live:
+            if self.withheld.release():
+                btrfs.commit(self._root)
+            return True
+        with _if_there_is_room():
+            self._resize(self.chunks_end())
+        has_tail = btrfs.device(self._root).size_bytes > self.chunks_end()
+        # Once enough is withheld, the services may reuse the space of the files that they delete.
+        if not has_tail and self.withheld.size_bytes < end - self._path.stat().st_blocks * 512:
+            self.withheld.take_all()
+        return False
 
     def change_to(self, wanted: Sizes) -> None:
         with _if_there_is_room():

@@ -119,7 +119,8 @@ class StoreDirectory:
 
     @property
     def is_full(self) -> bool:
-        return not self.disk.is_read_only and self.disk.writable_bytes() < _WRITABLE_BYTES_MIN
+        disk = self.disk
+        return disk.is_read_only_for_space if disk.is_read_only else disk.writable_bytes() < _WRITABLE_BYTES_MIN
 
     @property
     def integrity(self) -> Integrity:
@@ -173,7 +174,7 @@ class StoreDirectory:
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
-        if is_full := is_short and self.is_full:
+        if is_full := (is_short or bool(error)) and self.is_full:
             error = f"the disk that holds {self.disk.directory} is full; free up space"
         if has_live_data and self.disk.sizes.get(self.path) and (lacking := self.disk.lacking_bytes()):
             size_error = (

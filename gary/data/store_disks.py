@@ -85,6 +85,11 @@ class StoreDisk:
         return bool(os.statvfs(self.root).f_flag & os.ST_RDONLY)
 
     @property
+    def is_read_only_for_space(self) -> bool:
+        """Whether it has turned read-only because the host was full. It still has every synced write."""
+        return False
+
+    @property
     def reserve_bytes(self) -> int:
         """The free space that is left to the services: no snapshot is taken or received with less."""
         return self._host_free_bytes + 64 * MIB
@@ -96,6 +101,10 @@ class StoreDisk:
     def writable_bytes(self) -> int:
         """Return the space that is left for the services."""
         return free_bytes(self.root)
+
+    def written_bytes(self) -> int:
+        """Return a number that grows while the file system's disks finish writes."""
+        return btrfs.device_written_bytes(self.root) if exists(self.root) else 0
 
     def activity(self) -> DiskActivity | None:
         return None
@@ -179,6 +188,7 @@ class ImageDisk(StoreDisk):
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
         super().__init__(directory, host_free_bytes)
         self.is_live = False
+        self._is_overcommitted = False
         self._space: tuple[int, ...] = ()
         self._image = directory / IMAGE
         self._file = ImageFile(self._image, self.root, host_free_bytes)
@@ -205,6 +215,7 @@ class ImageDisk(StoreDisk):
 
     def unmount(self) -> None:
         self.is_live = False
+        self._file.withheld.release()
         if self.root.is_mount():
             _run(f"unmount {self.root}", "umount", self.root)
         self.listings.clear()
@@ -221,6 +232,18 @@ class ImageDisk(StoreDisk):
 
     def writable_bytes(self) -> int:
         return free_bytes(self.root) - self._file.unbacked_bytes()
+
+    @property
+    def is_read_only_for_space(self) -> bool:
+        if not (self.root.is_mount() and self.is_read_only):
+            return False
+        return self._file.chunks_end() > self._file.reserved_bytes or not self.has_room_for_chunks()
+
+    def has_room_for_chunks(self) -> bool:
+        return free_bytes(self.directory) >= MIB and self._file.limits().size_bytes >= self._file.chunks_end()
+
+    def written_bytes(self) -> int:
+        return int(self.activity().written_bytes) if self.root.is_mount() else 0
 
     def lacking_bytes(self) -> int:
         return max(0, self._asked_bytes() - self._file.reserved_bytes)
@@ -262,8 +285,11 @@ class ImageDisk(StoreDisk):
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
-            self._file.change_to(wanted_sizes(usage := self._usage(more_bytes), may_give_back=False))
-            self.is_live = usage.is_live
+            self.is_live = bool(self._live_stores())
+            self._is_overcommitted = not self._file.reserve_chunks(is_live=self.is_live)
+            if self._is_overcommitted:
+                return False
+            self._file.change_to(wanted_sizes(self._usage(more_bytes), may_give_back=False))
             return self._available_bytes() - more_bytes >= self.reserve_bytes + 32 * MIB
 
     def follow_space(self) -> bool:
@@ -272,7 +298,7 @@ class ImageDisk(StoreDisk):
             if not self.is_live or self.is_read_only:
                 return False
             space = free_bytes(self.directory) // (32 * MIB), btrfs.device(self.root).unallocated_bytes
-            if has_changed := space != self._space:
+            if has_changed := space != self._space or self._is_overcommitted:
                 self.grow()
             self._space = space
             return has_changed
@@ -281,6 +307,8 @@ class ImageDisk(StoreDisk):
         """Free the host's space that the image no longer needs. Return a command that lets it free more, if any."""
         with self.lock:
             if not self._is_configured or not self.root.is_mount() or self.is_read_only or self._promised_bytes:
+                return []
+            if self._is_overcommitted:  # A balance could move data into a chunk for which the host has no room.
                 return []
             self._file.change_to(wanted_sizes(usage := self._usage(0), may_give_back=True))
             if not usage.is_scattered or _version(os.uname().release) < _BALANCE_SINCE:

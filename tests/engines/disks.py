@@ -9,8 +9,10 @@ import shutil
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+from gary.syscalls import syncfs
 from tests.engines.loop_devices import break_device
 from tests.engines.namespaces import COMMAND_TIMEOUT_S, Machine, run
 
@@ -150,3 +152,13 @@ def fill(filler: Path) -> None:
                 if error.errno != errno.ENOSPC:
                     raise
                 size_bytes //= 2
+
+
+def write_metadata_until_it_fails(directory: Path) -> None:
+    """Make btrfs begin a chunk for metadata beyond the reserved part of an image whose host is full."""
+    with (directory / "large").open("wb") as large, suppress(OSError):
+        os.posix_fallocate(large.fileno(), 0, 400 * 2**20)
+        for number in range(10_000):
+            (directory / f"link-{number}").symlink_to("x" * 3000)
+            if not number % 500:
+                syncfs(large.fileno())

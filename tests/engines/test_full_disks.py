@@ -11,8 +11,9 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from gary.core.failover.protocol import LEASE_S
+from tests.engines.disks import write_metadata_until_it_fails
 from tests.engines.engines import IMAGE
-from tests.engines.host_faults import full_disk
+from tests.engines.host_faults import full_disk, paused
 from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.requirement import require_btrfs, require_engines
 
@@ -119,3 +120,32 @@ def test_a_home_that_stays_full_hands_over_every_write(scene: Scene, is_filled_b
         (new,) = scene.hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
         files = new.docker("exec", new.running()[0].id, "find", "/data", "-size", "4096k").split()
         assert len(files) >= scene.service.synced()
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_write(crashes: bool) -> None:
+    require_engines()
+    require_btrfs()
+    with cluster(3, has_disks=True) as hosts:
+        scene = Scene(hosts)
+        home, others = scene.home, [host for host in hosts.hosts if host is not scene.home]
+
+        def pids() -> set[int]:
+            return {home.engine.ask("GET", f"/containers/{each.id}/json")["State"]["Pid"] for each in home.running()}
+
+        before = {0, *pids()}
+        with scene.service.log, scene.control.log, ExitStack() as stack:
+            with paused(home):
+                stack.enter_context(full_disk(home))
+                write_metadata_until_it_fails(scene.service.root / "data")
+            assert os.statvfs(scene.service.root / "data").f_flag & os.ST_RDONLY
+            scene.wait_until_full()
+            if crashes:
+                home.machine.run(["sh", "-c", f"kill -KILL {scene.service.root.parent.name}"])
+            hosts.always(lambda: not any(host.running() for host in others), 3 * LEASE_S, "no holder takes over")
+            synced, before = scene.service.synced(), before | pids()
+        began_at = time.monotonic()
+        hosts.eventually(lambda: pids() - before, 30, "the service restarts")
+        print(f"resumed after {time.monotonic() - began_at:.1f} s")
+        files = home.docker("exec", home.running()[0].id, "sh", "-c", "touch /data/new && find /data -size 4096k")
+        assert len(files.split()) >= synced

@@ -12,15 +12,22 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, StartFromSnapshot, TakeSnapshot
+from gary.core.io.snapshot_requests import (
+    CheckStore,
+    CloseStore,
+    DeleteSnapshots,
+    OpenStore,
+    StartFromSnapshot,
+    TakeSnapshot,
+)
 from gary.daemon import image_growth, image_shrinking
 from gary.data import btrfs, image_file, paths
 from gary.data.sandbox import find_program
-from gary.data.snapshots import IMAGE_BYTES_MIN
+from gary.data.snapshots import IMAGE_BYTES_MIN, WriteCheck
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes, sector_bytes
 from tests.benchmarks.measuring import wait_until
-from tests.engines.disks import fill
+from tests.engines.disks import fill, write_metadata_until_it_fails
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import described, shell, small_disk
 from tests.gary.data.stores import STORE, StoreHost, store_host
@@ -100,6 +107,44 @@ async def test_on_a_full_host_a_service_gets_no_space_left_and_not_a_read_only_i
         (disk / "filler").unlink()
         assert not (await host.ask(OpenStore(STORE))).write_error
         shell(data, "fallocate -l 2G large")
+
+
+@pytest.mark.parametrize("first_mb", [20, 400], ids=["within the reservation", "beyond it"])
+async def test_a_chunk_for_which_the_host_has_no_room_gives_no_space_left(tmp_path: Path, first_mb: int) -> None:
+    async with host_with_disk(tmp_path, 4000) as (host, disk):
+        data = await host.create_live()
+        await host.take("1")
+        fill(disk / "filler")
+        shell(data, f"fallocate -l {first_mb}M first")
+        assert (await host.ask(OpenStore(STORE))).is_full
+        shell(data, "LC_ALL=C dd if=/dev/zero of=second bs=1M oflag=sync 2>&1 | grep -q 'No space left'")
+        assert await host.ask(CheckStore(STORE)) == WriteCheck()
+        await host.ask(TakeSnapshot(STORE, "2", "", may_use_reserve=True))
+        (disk / "filler").unlink()
+        host.directory.disk.follow_space()
+        assert image_bytes(host) < (first_mb + 400) * MIB
+        shell(data, "fallocate -l 2G large")
+
+
+async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with_its_writes(tmp_path: Path) -> None:
+    async with host_with_disk(tmp_path, 4000) as (host, disk):
+        data = await host.create_live()
+        await host.take("1")
+        shell(data, "echo synced > last; sync last")
+        fill(disk / "filler")
+        write_metadata_until_it_fails(data)
+        assert host.directory.disk.is_read_only
+        for _ in range(2):
+            assert (await host.ask(OpenStore(STORE))).is_full
+            assert await host.ask(CheckStore(STORE)) == WriteCheck()
+            await host.restart()
+        assert (await host.ask(OpenStore(STORE))).is_full
+        (disk / "filler").unlink()
+        assert await host.ask(CheckStore(STORE)) == WriteCheck(needs_remount=True)
+        await host.ask(CloseStore(STORE))
+        assert not (await host.ask(OpenStore(STORE))).write_error
+        assert (data / "last").read_text() == "synced\n"
+        await host.take("2")
 
 
 async def test_the_tail_follows_the_hosts_free_space_without_a_request(

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
+import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -21,6 +23,7 @@ from gary.core.io.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
+from gary.daemon import slow_checks, snapshot_host
 from gary.data import btrfs
 from gary.data.errors import DataError
 from gary.data.snapshots import WriteCheck
@@ -223,6 +226,20 @@ async def test_an_image_that_has_turned_read_only_works_again_after_a_remount(ho
     contents = await home.ask(OpenStore(STORE))
     assert (contents.has_live_data, len(contents.snapshots), contents.write_error) == (True, 1, "")
     assert await home.ask(CheckStore(STORE)) == WriteCheck()
+
+
+async def test_a_slow_check_on_the_hosts_own_btrfs_passes_while_other_writes_finish(
+    home: StoreHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await home.restart(replication_dir=await home.create_live() / "replicated")
+    data, written = await home.create_live(), threading.Event()
+    monkeypatch.setattr(slow_checks, "STEP_S", 0.01)
+    monkeypatch.setattr(snapshot_host, "write_error", lambda *_, **__: "" if written.wait(10) else "it hangs")
+    check = asyncio.create_task(home.ask(CheckStore(STORE)))
+    while not check.done():
+        await asyncio.to_thread(shell, data, "echo more >> file; sync file")
+    written.set()
+    assert check.result() == WriteCheck()
 
 
 async def test_a_directory_on_btrfs_needs_no_image(home: StoreHost, holder: StoreHost) -> None:
