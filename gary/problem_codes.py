@@ -19,9 +19,11 @@ class ProblemCode(StrEnum):
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
     REPLICA_UNPLACED = "replica_unplaced"
     WAITING_FOR_MEMORY = "waiting_for_memory"
+    MOVE_WAITING_FOR_MEMORY = "move_waiting_for_memory"
     REPLICAS_NOT_SPREAD = "replicas_not_spread"
     DEPENDS_ON_ZONE = "depends_on_zone"
     DATA_NOT_SERVED = "data_not_served"
+    DATA_DISK_FULL = "data_disk_full"
     DATA_DAMAGED = "data_damaged"
     DATA_MISSING = "data_missing"
     DATA_REPLACED = "data_replaced"
@@ -99,6 +101,8 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.REPLICATION_INCOMPLETE: ProblemKind(degrades=False, is_warning=True, check="replication"),
     ProblemCode.DEPENDS_ON_ZONE: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.REPLICAS_NOT_SPREAD: ProblemKind(degrades=False, is_warning=True),
+    # The replica stays on its host meanwhile.
+    ProblemCode.MOVE_WAITING_FOR_MEMORY: ProblemKind(degrades=False, is_warning=True),
     # These last until the next run or deploy, which must not wait for them to end.
     ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.UPDATE_FAILED: ProblemKind(degrades=False, is_warning=True),

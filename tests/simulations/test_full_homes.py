@@ -18,6 +18,10 @@ def test_a_disk_that_is_full_for_longer_than_a_lease_stops_nothing() -> None:
     world.home.storage.failing = FULL
     assert world.stays(world.home, 18.0)
     assert group(world.home).failure() == snapshot_stores.NO_SPACE
+    for host in (world.home, world.others[0]):
+        status = str(world.cluster.answer(host, "status", {"app": group(host).local.deployment.name}))
+        assert "writes of web/1 may fail" in status
+        assert "not served" not in status
     world.home.storage.failing = None
     assert world.stays(world.home, 30.0)
     assert not group(world.home).failure()

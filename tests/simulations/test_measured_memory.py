@@ -207,3 +207,16 @@ def test_a_promotion_warns_if_its_host_lacks_the_memory():
     hosts.cluster.kill(hosts.first)
     hosts.cluster.run(30.0)
     assert "256 MiB" in hosts.command("PROMOTE", "lost0", slot="lost0/1", dry_run=True)["warning"]
+
+
+def test_a_drain_and_status_name_the_memory_that_a_replica_needs_to_move():
+    hosts = SmallHosts().crowded(1, neighbour_mib=600)
+    items = []
+    with pytest.raises(CommandError, match="too little free memory"):
+        items.extend(hosts.cluster.operator(hosts.first).command(ops.DRAIN, {"timeout_s": 10.0}))
+    assert str(items).count("256 MiB") == str(items).count("gary accept lost0/lost0/1 --low-memory") == 1
+    status = hosts.command("STATUS", "lost0")
+    assert [row["code"] for row in status["other_problems"]] == ["move_waiting_for_memory"]
+    assert status["state"] != "degraded"
+    hosts.command("ACCEPT", "lost0", slot="lost0/1", low_memory=True)
+    assert hosts.cluster.run_until(lambda: sum(hosts.counts()[1:]) == 3, 30.0)

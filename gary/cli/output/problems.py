@@ -41,6 +41,7 @@ def _has_no_section(row: Answer) -> bool:
     return row.get("code") in (
         ProblemCode.REPLICAS_NOT_SPREAD,
         ProblemCode.DEPENDS_ON_ZONE,
+        ProblemCode.MOVE_WAITING_FOR_MEMORY,
         ProblemCode.OUT_OF_MEMORY,
         ProblemCode.DISK_SATURATED,
         ProblemCode.SECOND_INSTANCE_SUSPECTED,

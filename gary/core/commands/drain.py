@@ -17,7 +17,7 @@ from gary.core.commands.node_names import counted, find_node, listed
 from gary.core.commands.preconditions import check_not_expelled, is_peer, may_view
 from gary.core.commands.replication.node_removal import groups_without
 from gary.core.commands.replies.status_json import validate_report
-from gary.core.commands.stuck_handovers import explain_stuck
+from gary.core.commands.stuck_handovers import explain_stuck, memory_obstacles
 from gary.core.commands.trust import require_ca_key
 from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
@@ -42,6 +42,7 @@ _REPORT: Json = {
     "staying": [{"application": str, "slot": str}],
     "withheld": [str],
     "warnings": [str],
+    "obstacles": [str],
     "detail": str,
 }
 
@@ -77,7 +78,7 @@ def _target(here: CommandedNode, command: Command) -> NodeId:
 async def _watch(here: CommandedNode, command: Command, node: NodeId, until: float) -> Json:
     name, is_drained = here.cluster.display_name(node), command.operation is ops.DRAIN
     report, shown = await _ask(here, command, node, {"drained": is_drained}), 0
-    is_giving_up = False
+    is_giving_up, told = False, set[str]()
     while report.get("drained") is is_drained:
         if not is_drained or report.get("is_done"):
             return {"node": node, "name": name, "drained": is_drained} | (
@@ -88,6 +89,9 @@ async def _watch(here: CommandedNode, command: Command, node: NodeId, until: flo
             raise _unfinished(name, report)
         if moving and moving != shown:
             command.responder.item({"message": f"{counted(moving, 'replica')} to move or stop", "moving": moving})
+        for obstacle in sorted(set(report.get("obstacles", ())) - told):
+            told.add(obstacle)
+            command.responder.item({"message": obstacle, "moving": moving})
         shown, is_giving_up = moving, here.clock.now >= until or report.get("is_stranded", False)
         await here.tasks.sleep(POLL_S)
         report = await _ask(here, command, node, {"explain": is_giving_up})
@@ -177,7 +181,9 @@ class Draining:
         hidden = "a replicated service of another application cannot run"
         outages = sorted({group.outage if may_see(group.deployment) else hidden for group in stopped})
         report["warnings"] = [f"while {here.settings.name} is down, {outage}" for outage in outages]
-        if command["explain"] and (named := [local for local in unfinished if may_see(local.deployment)]):
+        named = [local for local in unfinished if may_see(local.deployment)]
+        report["obstacles"] = [line for local in named for line in memory_obstacles(here, local)]
+        if command["explain"] and named:
             why = await explain_stuck(here, list(dict.fromkeys(local.deployment for local in named)))
             report["detail"] = f": {listed([*map(str, named)])}{why}"
         return report

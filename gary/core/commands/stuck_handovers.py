@@ -10,7 +10,17 @@ from gary.core.commands.node_names import NAMED_MAX
 from gary.core.commands.peers import ask_all
 from gary.core.commands.replies import status_json
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.health.problems import of_memory
+from gary.core.deployments.scheduling.assignment import assignment_of
+from gary.core.drain_progress import LocalSlot
 from gary.identity import Slot
+
+
+def memory_obstacles(here: CommandedNode, local: LocalSlot) -> list[str]:
+    """Return the cause and the fix if no other host has the memory for the slot. This asks no other node."""
+    state, view = local.deployment.state, local.deployment.view()
+    found = of_memory(state, view, [assignment_of(state, view, local.slot)], here.cluster.room)
+    return [f"{local.application}: {each.cause}; {each.fix}" for each in found]
 
 
 async def explain_stuck(here: CommandedNode, stuck: Sequence[Deployment]) -> str:

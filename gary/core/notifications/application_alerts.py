@@ -66,6 +66,8 @@ def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, p
             yield alert(Kind.DAMAGED, problem.node, problem.title, f"Check that host's disk: {problem.cause}", 0.0)
         case ProblemCode.DATA_NOT_SERVED:
             yield alert(Kind.UNSERVED, "", f"{name} is not running", describe(problem.cause))
+        case ProblemCode.DATA_DISK_FULL:
+            yield alert(Kind.UNSERVED, "", f"the disk of {name} is full", f"On {host}, {describe(problem.cause)}")
         case ProblemCode.DATA_NOT_REPLICATED:
             yield alert(Kind.UNREPLICATED, problem.node, problem.title, f"On {host}: {problem.cause}")
         case ProblemCode.COPY_LATE if problem.node in here.cluster.alive:  # A host that is down has its own alert.

@@ -314,6 +314,12 @@ class Group:
         failure = self.home.failure() or self.local.store.space_error
         return failure or ((self.lease.error or "it has no lease") if has_no_lease else "")
 
+    def lacks_only_space(self) -> bool:
+        """Whether the ``failure`` is a full disk that lets the services run. Reads and some writes then work."""
+        local = self.local
+        has_no_lease = local.saved.is_fenced and self.lease.has_expired
+        return local.voter.is_home and bool(local.store.space_error) and not (has_no_lease or self.home.failure())
+
     def reason_to_stop(self) -> str:
         """Return why the group's containers on this node must be stopped, or an empty string."""
         local = self.local

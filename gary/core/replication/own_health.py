@@ -18,6 +18,7 @@ def own_health(group: Group) -> GroupHealth:
         slots,
         here.node if is_home else local.record.home,
         failure=group.failure() if is_wanted else "",
+        lacks_only_space=group.lacks_only_space(),
         import_errors=((here.node, error),) if must_import and error else (),
         damage=(Damage(here.node, store.damage, "check that host's disk", is_home),) if store.damage else (),
         has_copies=bool(holders),

@@ -134,6 +134,7 @@ class GroupJson:
             survey.slots,
             record.home,
             failure=home.failure if survey.is_active and home is not None else "",
+            lacks_only_space=home is not None and home.lacks_only_space,
             waiting=reason if code not in _NO_PROMOTION else "",
             import_errors=tuple((node, "; ".join(errors[node])) for node in sorted(errors)),
             damage=tuple(self._damage(survey)),

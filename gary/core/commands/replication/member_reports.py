@@ -66,7 +66,7 @@ class MemberReport:
     """One member's part in a group.
 
     - ``failure``: why it does not serve the data although it is the home. ``is_data_missing``: it has lost that data.
-      ``lacks_only_lease``: it could serve if it had a lease.
+      ``lacks_only_lease``: it could serve if it had a lease. ``lacks_only_space``: see ``Group``.
     - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over, or does not resign. ``awaits_home``: see ``Voter``.
@@ -114,6 +114,7 @@ class MemberReport:
     without_mounts: list[Slot] = field(default_factory=list)
     is_deposed: bool = False
     is_behind: bool = False
+    lacks_only_space: bool = False
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -176,6 +177,7 @@ def own_report(group: Group) -> MemberReport:
         failure=group.failure(),
         is_data_missing=is_home and group.home.failure() == DATA_MISSING,
         lacks_only_lease=bool(group.failure()) and not (group.home.failure() or local.store.space_error),
+        lacks_only_space=group.lacks_only_space(),
         is_running=is_running,
         failing=failing,
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),

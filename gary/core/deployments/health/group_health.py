@@ -25,6 +25,7 @@ class GroupHealth:
     """A group as one node sees it, or as all reachable members do. What they cannot see is empty.
 
     - ``failure``: why ``home`` does not serve the data. ``waiting``: why it needs ``gary promote``.
+    - ``lacks_only_space``: the ``failure`` is a full disk that lets the services run.
     - ``is_in_doubt``: an unreachable host may be serving. ``may_home_serve``: there is a sign that the home does.
     - ``import_errors``: why each node of ``awaiting_import`` cannot begin to replicate the data.
     - ``has_copies``: a promotion has something to start from. ``needs_force``: it is refused without ``--force``.
@@ -48,6 +49,7 @@ class GroupHealth:
     may_home_serve: bool = False
     needs_force: bool = False
     is_behind: bool = False
+    lacks_only_space: bool = False
 
 
 def awaiting_import(state: State, group: str) -> list[NodeId]:

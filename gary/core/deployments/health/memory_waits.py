@@ -1,4 +1,4 @@
-"""Find the replicas that do not start because they would exhaust the memory of every host that could run them."""
+"""Find the replicas that do not start or move because they would exhaust every host that could run them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ RoomOf = Callable[[NodeId], AvailableResources | None]
 def awaited_bytes(state: State, view: ClusterView, assignment: SlotAssignment, room_of: RoomOf) -> int:
     """Return the memory for which the slot waits, with the rest of its replicated group; 0 if it does not."""
     slot, service = assignment.slot, state.service(assignment.slot)
-    if service is None or assignment.holder or assignment.awaited or not (need := memory_need(state, slot)).must_fit:
+    is_waiting = assignment.is_needed or (assignment.held and not assignment.awaited)
+    if service is None or not is_waiting or not (need := memory_need(state, slot)).must_fit:
         return 0
 
     def rooms(nodes: Iterable[NodeId]) -> list[AvailableResources]:
@@ -31,6 +32,8 @@ def awaited_bytes(state: State, view: ClusterView, assignment: SlotAssignment, r
         return [room for room in map(room_of, able) if room is not None]
 
     def could_take(room: AvailableResources) -> bool:
+        if assignment.holder and assignment.holder.node == room.node:
+            return False
         siblings = sum(service_of(each.slot) == service.name for each in state.promises_of(room.node))
         return not (0 < per_node_max(service) <= siblings or refusal(requirement(service), room))
 

@@ -129,7 +129,7 @@ def problems(
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
         *_of_findings(state, view, names),
-        *(_of_memory(state, view, assignments, room_of) if state.memory_use else ()),
+        *(of_memory(state, view, assignments, room_of) if state.memory_use else ()),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
@@ -332,15 +332,20 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
 
 
-def _of_memory(
+def of_memory(
     state: State, view: ClusterView, assignments: Iterable[SlotAssignment], room_of: RoomOf
 ) -> Iterator[Problem]:
     for each in assignments:
         if size_bytes := awaited_bytes(state, view, each, room_of):
             cause = f"{each.slot} waits for a host with about {size_bytes // MIB} MiB of memory to spare"
             accept = shell_command("gary accept {}/{} --low-memory", state.name, each.slot)
-            fix = f"free some memory, or add a host; to start it at the risk of running out of memory, run: {accept}"
-            yield Problem("", ProblemCode.WAITING_FOR_MEMORY, cause, fix, item=each.slot)
+            verb = "move" if each.holder else "start"
+            fix = f"free some memory, or add a host; to {verb} it at the risk of running out of memory, run: {accept}"
+            if each.holder:
+                title = f"{state.name}/{each.slot} cannot move"
+                yield Problem(each.holder.node, ProblemCode.MOVE_WAITING_FOR_MEMORY, cause, fix, title, each.slot)
+            else:
+                yield Problem("", ProblemCode.WAITING_FOR_MEMORY, cause, fix, item=each.slot)
 
 
 def _of_spread(
@@ -396,9 +401,11 @@ def of_group(state: State, group: GroupHealth, names: Naming) -> Iterator[Proble
     # A new home has no lease at first. That is a step of the deploy, until its services have been healthy.
     has_served = any(each.once_healthy and each.slot in group.slots for each in state.promises_of(group.home))
     if group.failure and has_served:
-        cause = f"the data of {group.slots[0]} is not served: {group.failure}"
+        code, effect = ProblemCode.DATA_NOT_SERVED, f"the data of {group.slots[0]} is not served"
+        if group.lacks_only_space:
+            code, effect = ProblemCode.DATA_DISK_FULL, f"writes of {group.slots[0]} may fail"
         fix = shell_command("for the state of its copies, see: gary status {}", state.name)
-        yield Problem(group.home, ProblemCode.DATA_NOT_SERVED, cause, fix)
+        yield Problem(group.home, code, f"{effect}: {group.failure}", fix)
     for node, error in group.import_errors:
         title = f"the data of {name} is not replicated"
         yield Problem(node, ProblemCode.DATA_NOT_REPLICATED, error, f"fix that on {names(node)}", title)
