@@ -56,6 +56,7 @@ def test_slow_copies_show_everywhere_until_they_catch_up(it: Console, monkeypatc
         assert phone.next(70.0).startswith(TITLE)
         assert phone.during(150.0) == []
         assert all(TITLE in it.run(command) for command in ("ps", "status shop"))
+        assert " current " not in it.run("status shop")
         status = it.json("status shop")
         assert (status["state"], [each["code"] for each in status["other_problems"]]) == ("whole", ["copies_behind"])
         findings = it.cluster.command(it.at, "doctor", {}).item["findings"]

@@ -136,7 +136,8 @@ def _replicas(app: str, status: Answer) -> Node:
 
 def _copies(app: str, status: Answer) -> Node:
     def copy(each: Answer) -> Node:
-        state = "unreachable" if not each["is_reachable"] else "late" if each["is_late"] else "current"
+        state = "late" if each["is_late"] else "behind" if each.get("is_behind") else "current"
+        state = state if each["is_reachable"] else "unreachable"
         state = "damaged" if each.get("is_damaged") else state
         old = "no snapshot yet" if each["age_s"] is None else f"{each['age_s']} s old"
         return tag("span", badge(state), f" {each['node_name']}, {old}")

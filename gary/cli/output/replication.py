@@ -61,6 +61,8 @@ def _copy_state(copy: Answer) -> Text:
         return Text("damaged", BAD)
     if copy.get("is_late"):
         return Text("late", BAD)
+    if copy.get("is_behind"):
+        return Text("behind", PENDING)
     return Text("copying", PENDING) if copy.get("age_s") is None else Text("current", GOOD)
 
 

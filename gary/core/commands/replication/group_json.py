@@ -167,6 +167,7 @@ class GroupJson:
             "bytes_per_minute": None if report is None else _bytes_per_minute(report, self._now_s),
             "written_bytes_per_day": (report and report.written_bytes_per_day) or None,
             "is_late": is_late,
+            "is_behind": home is not None and home.is_behind and age_s is not None,
             "problem": "" if report is None else "; ".join(report.errors),
             "is_damaged": report is not None and bool(report.damage),
             "verified_age_s": max(0, round(self._now_s - report.verified_at))
