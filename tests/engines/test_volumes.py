@@ -55,7 +55,7 @@ def test_a_service_deployed_by_gary_0_1_keeps_its_volumes_when_this_version_upda
     host.agent.start(release=PRESENT)
     hosts.deploy(host, diary(version=2))
 
-    assert host.engine.volumes() == volumes
+    assert set(host.engine.volumes()) == {*volumes, f"gary.adopted.{book.parent.name}"}
     assert directory(host, "/diary") == book
     assert written(book) == "1 2"
 
