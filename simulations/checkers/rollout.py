@@ -25,7 +25,7 @@ _Run = tuple[str, float]
 class Rollout(Checker):
     """Counts the slots whose healthy container was stopped for a replacement that has not become healthy yet.
 
-    A stop does not count if the container was unhealthy or had only just restarted, or if the host's disk has since
+    A stop does not count if the container was unhealthy, paused or just restarted, or if the host's disk has since
     lost data, so that it may have forgotten its promise. Nor does it if the host had withdrawn that promise.
 
     A host decides to update when it moves its promise to the new generation, and stops the container after draining it.
@@ -96,7 +96,7 @@ class Rollout(Checker):
         found = next((c for c in host.engine.present(now) if c.id == effect.container_id), None)
         # Use the agent's in-memory state, because stopping a container does not wait for a disk write.
         own = _known_to(host, found.labels.deployment) if found else None
-        if found is None or own is None or not _is_up(found):
+        if found is None or own is None or not _is_up(found) or host.is_paused_by_operator(found):
             return
         id, slot = found.labels.deployment, found.labels.slot
         service = own.service(slot)
