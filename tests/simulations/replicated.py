@@ -7,6 +7,7 @@ from typing import Any
 from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Spec
 from gary.spec.replication import Replicate
+from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, Tree
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
@@ -43,20 +44,24 @@ class Replicated:
         return self.serving()[0]
 
     def serving(self) -> list[Host]:
-        """Return the hosts with a running container that is not frozen, and whose traffic no fence drops."""
-        now = self.cluster.clock.now
-        return [
-            host
-            for host in self.cluster.hosts
-            if any(
-                c.state is ContainerState.RUNNING and not c.is_paused and now < host.fenced_from_s(c.id)
-                for c in host.engine.present(now)
-            )
-        ]
+        return serving(self.cluster)
 
     def holders(self) -> list[Host]:
         """Return the hosts that have a snapshot, which includes the home node."""
         return [host for host in self.cluster.hosts if snapshots(host)]
+
+
+def serving(cluster: Cluster) -> list[Host]:
+    """Return the hosts with a running container that is not frozen, and whose traffic no fence drops."""
+    now = cluster.clock.now
+    return [
+        host
+        for host in cluster.hosts
+        if any(
+            c.state is ContainerState.RUNNING and not c.is_paused and now < host.fenced_from_s(c.id)
+            for c in host.engine.present(now)
+        )
+    ]
 
 
 def live_data(host: Host) -> Contents:

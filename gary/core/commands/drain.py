@@ -125,6 +125,11 @@ def _unfinished(name: str, report: Json) -> CommandError:
     remaining = f"{counted(report.get('moving', 0), 'replica')} not moved yet{report.get('detail', '')}"
     undo = shell_command("gary undrain {}", name)
     hint = f"the node stays drained, and its replicas keep running until they can move; to undo that, run: {undo}"
+    staying = [f"{row.get('application')}/{row.get('slot')}" for row in report.get("staying", ())]
+    staying += [f"those of deployment {id[:8]}" for id in report.get("withheld", ())]
+    if staying:
+        remaining += f"; the stateful replicas have not moved either: {listed(staying)}"
+        hint = f"--move-data moves stateful replicas only after all others, and 'gary move' at once; {hint}"
     if report.get("is_stranded"):
         message = f"cannot finish draining {name}: no other node accepts replicas ({remaining})"
         return CommandError(ErrorCode.CONFLICT, message, hint)

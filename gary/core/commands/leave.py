@@ -145,6 +145,8 @@ def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move |
     """Let the groups that cannot send their last writes continue from a holder's copy."""
     for group, handover in list(handovers.items()):
         local = group.local
+        if handover is not None and _waits_in_vain(group, handover):
+            handover.copy_last_writes()
         error = "its data is not ready on this node" if handover is None else _reason_to_abandon(group, handover)
         if error and local.voter.is_home and (holder := _holder_for(group)):
             del handovers[group]
@@ -156,11 +158,18 @@ def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move |
             _abandon(here, local.deployment, slots, holder)
 
 
-def _reason_to_abandon(group: Group, move: Move) -> str:
+def _waits_in_vain(group: Group, move: Move) -> bool:
+    """Whether the services still run here only because the target cannot start them."""
     local, report = group.local, group.local.report_of(move.target)
     has_waited = report is not None and report.newest and local.now >= move.began_at + HOLDER_WAIT_S
-    grade, reason = local.fitness(move.target)
-    return move.error or group.home.failure() or (reason if has_waited and grade is Grade.UNABLE else "")
+    is_waiting = not (move.is_over or move.stops_services)
+    return bool(has_waited) and is_waiting and local.fitness(move.target).grade is Grade.UNABLE
+
+
+def _reason_to_abandon(group: Group, move: Move) -> str:
+    if move.only_copies and move.is_copied and not move.is_over:
+        return "; ".join(filter(None, ("that copy has every write", group.local.fitness(move.target).reason)))
+    return move.error or group.home.failure()
 
 
 def _check_still_home(here: CommandedNode) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
 from gary.core.replication.group import Group
-from gary.core.replication.home.successors import successor_at_shutdown
+from gary.core.replication.home.successors import must_stop_with_agent
 
 POLL_S = 0.1
 FLUSH_S_MAX = 10.0
@@ -16,7 +16,7 @@ FLUSH_S_MAX = 10.0
 def prepare_exit(groups: Sequence[Group], clock: Clock, handover_s: float, ready: Callable[[], None]) -> None:
     """Flush ``groups``, and call ``ready``.
 
-    An agent that stays down has ``handover_s`` to hand over the groups that another node would take over anyway.
+    An agent that stays down has ``handover_s`` to stop and hand over the groups that another node may take over.
     The flush comes first, because it shortens the downtime and shows which holders are exiting too.
     """
     flushed_by = clock.now + (handover_s / 2 or FLUSH_S_MAX)
@@ -32,7 +32,7 @@ def prepare_exit(groups: Sequence[Group], clock: Clock, handover_s: float, ready
                 flush.end("it took too long")
             if flush.is_over:
                 del flushes[group]
-                if handover_s and not flush.error and successor_at_shutdown(group.local):
+                if handover_s and must_stop_with_agent(group.local):
                     group.shut_down()
         is_thawing = any(freezer.is_thawing for freezer in freezers)
         if now < until and (flushes or is_thawing or any(group.is_shutting_down for group in groups)):

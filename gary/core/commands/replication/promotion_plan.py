@@ -11,6 +11,7 @@ from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.memory_waits import lacking_bytes
 from gary.core.deployments.scheduling.grades import Grade
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -37,7 +38,8 @@ def plan_on(
     """Call ``plan_promotion`` with what this node knows, and add the risk for data that has no copy."""
     grades = {node: survey.fitness(here, state, node).grade for node in survey.reports}
     left = here.cluster.left - here.cluster.expelled
-    plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=names)
+    lacking = {node: lacking_bytes(state, survey.slots, here.cluster.room(node)) for node in survey.reports}
+    plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, lacking=lacking, names=names)
     if plan.target != survey.record.home and (uncopied := data_left_behind(state, survey.slots)):
         loss = f"{uncopied}, so it may be EMPTY on {names(plan.target)}"
         return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
@@ -59,12 +61,13 @@ def plan_promotion(
     is_forced: bool,
     left: Collection[NodeId],
     grades: Mapping[NodeId, Grade],
+    lacking: Mapping[NodeId, int],
     names: Callable[[NodeId], str],
 ) -> PromotionPlan:
     """Plan to promote ``to``, or the best reachable member. Raises ``CommandError`` if none has a copy.
 
     ``left``: the nodes that have left the cluster, and so have stopped their containers. ``grades``: how well each
-    member could serve.
+    member could serve. ``lacking``: the bytes of memory that it lacks for that.
     """
     record, home, copies = survey.record, survey.home, dict(survey.copies())
     able = {*copies, record.home} if home is not None and home.lacks_only_lease else set(copies)
@@ -75,9 +78,10 @@ def plan_promotion(
                 ErrorCode.CONFLICT, f"cannot promote {survey.name} on {names(record.home)}: {home.failure}"
             )
 
-    def rank(node: NodeId) -> tuple[Grade, bool, bool, bool, NodeId]:
+    def rank(node: NodeId) -> tuple[Grade, bool, bool, bool, int, NodeId]:
         report = survey.reports[node]
-        return grades[node], node not in record.all_voters, not report.lacks_only_lease, node not in record.nodes, node
+        role = node not in record.all_voters, not report.lacks_only_lease, node not in record.nodes
+        return grades[node], *role, lacking[node], node
 
     target = to or min(able, key=rank, default="")
     # The target asks only the nodes in the record for their copies.

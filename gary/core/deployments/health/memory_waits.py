@@ -14,7 +14,7 @@ from gary.core.deployments.scheduling.placement import per_node_max, refusal, re
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.host.memory_room import MemoryNeed
 from gary.core.host.resources import AvailableResources
-from gary.identity import NodeId, service_of
+from gary.identity import NodeId, Slot, service_of
 from gary.spec import Partition
 
 RoomOf = Callable[[NodeId], AvailableResources | None]
@@ -23,7 +23,7 @@ RoomOf = Callable[[NodeId], AvailableResources | None]
 def awaited_bytes(state: State, view: ClusterView, assignment: SlotAssignment, room_of: RoomOf) -> int:
     """Return the memory for which the slot waits, with the rest of its replicated group; 0 if it does not."""
     slot, service = assignment.slot, state.service(assignment.slot)
-    is_waiting = assignment.is_needed or (assignment.held and not assignment.awaited)
+    is_waiting = assignment.is_needed or assignment.held
     if service is None or not is_waiting or not (need := memory_need(state, slot)).must_fit:
         return 0
 
@@ -39,11 +39,13 @@ def awaited_bytes(state: State, view: ClusterView, assignment: SlotAssignment, r
 
     for id, group in replicated_groups(state).items():
         if assignment.held and slot in group.slots and group.mode is not Partition.HOLD and is_replicating(state, id):
-            return _lacking_bytes(group_need(state, group.slots), rooms(state.group_entries[id].record.holders))
-    return _lacking_bytes(need, [*filter(could_take, rooms(assignment.places or view.alive))])
+            if assignment.awaited and group.mode is not Partition.FAILOVER:
+                return 0  # It serves without its agent, because it needs no lease.
+            return _need_if_all_are_short(group_need(state, group.slots), rooms(state.group_entries[id].record.holders))
+    return _need_if_all_are_short(need, [*filter(could_take, rooms(assignment.places or view.alive))])
 
 
-def _lacking_bytes(need: MemoryNeed, rooms: list[AvailableResources]) -> int:
+def _need_if_all_are_short(need: MemoryNeed, rooms: list[AvailableResources]) -> int:
     """A host decides by its exact figures, which may be lower than those that it has published."""
     are_short = (
         room.memory
@@ -51,3 +53,9 @@ def _lacking_bytes(need: MemoryNeed, rooms: list[AvailableResources]) -> int:
         for room in rooms
     )
     return need.expected_bytes if rooms and all(are_short) else 0
+
+
+def lacking_bytes(state: State, slots: Iterable[Slot], room: AvailableResources | None) -> int:
+    """Return how much of the measured need of ``slots`` does not fit into ``room``; 0 if either is unknown."""
+    need_bytes = group_need(state, slots).expected_bytes
+    return max(0, need_bytes - room.memory.usable_bytes) if need_bytes and room and room.memory else 0

@@ -188,6 +188,22 @@ class Move(Handover):
     def __init__(self, group: Participant, add_hold: AddHold, target: NodeId) -> None:
         super().__init__(group, add_hold, MOVE, target)
         self._passes = 0
+        self.only_copies = False
+
+    def copy_last_writes(self) -> None:
+        """Stop the services and send the final snapshot, but do not commit. The caller ends the operation."""
+        self.only_copies = True
+        self._stop_services()
+
+    @property
+    def is_copied(self) -> bool:
+        """Whether the target has every write."""
+        report = self._group.report_of(self.target)
+        return report is not None and self.final is not None and report.newest == self.final
+
+    def _finish(self) -> None:
+        if not self.only_copies:
+            super()._finish()
 
     @property
     def scrub_number(self) -> int:
@@ -255,4 +271,12 @@ class Shutdown(Handover):
         if self.target:
             self._release_to(self.target)
         elif all(report is not None and (report.newest == final or report.problem) for report in reports):
+            self._report_outage(final)
             self.end()
+
+    def _report_outage(self, final: Position) -> None:
+        group, holders = self._group, sorted(self._group.record.holders)
+        copies = [group.name(n) for n in holders if (report := group.report_of(n)) and report.newest == final]
+        obstacles = "".join(f"; {group.name(n)}: {reason}" for n in holders if (reason := group.fitness(n).reason))
+        hosts = ", ".join(copies) or "this host only"
+        group.tell(f"stopped without a handover; the last writes are on {hosts}{obstacles}")

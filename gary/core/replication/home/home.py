@@ -29,6 +29,7 @@ from gary.core.replication.home.recruiting import Recruiting
 from gary.core.replication.home.resignation import NOTICE_S, Resignation
 from gary.core.replication.home.restores import STOPPED_FOR_IMPORT, Restore, RestoredImport, SnapshotRestore
 from gary.core.replication.home.snapshot_schedule import SnapshotSchedule
+from gary.core.replication.home.successors import must_stop_with_agent, successor_at_shutdown
 from gary.core.replication.home.versions import Versions
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase, SnapshotHold
@@ -75,7 +76,7 @@ class Home:
         )
         self._operations: list[HomeOperation] = []
         """The current operation, and those that wait for it. A shutdown stays when it is over."""
-        self._had_stopped = False
+        self._had_stopped = self._is_fenced_for_exit = False
         self._open_by = group.now + OPEN_S_MAX
         self._opened_at, self._announced_at = group.now - RENEW_S, -math.inf
 
@@ -265,6 +266,7 @@ class Home:
         else:
             group.outbox.note_no_move()
         self._schedule.advance()
+        self._is_fenced_for_exit |= self._must_fence_for_exit()
         self._flush_last_writes()
         if not is_candidate:
             self.resignation.advance()
@@ -299,9 +301,9 @@ class Home:
         is_wanted = spec is not None and spec.mode is Partition.FAILOVER
         if is_wanted:
             lease.require()
-        if self.resignation.is_sending and not is_alone:
+        if (self.resignation.is_sending or self._is_fenced_for_exit) and not is_alone:
             lease.postpone_elections()  # A takeover now would lose the writes that are being sent.
-        if self.resignation.needs_fence:
+        if self.resignation.needs_fence or self._is_fenced_for_exit:
             lease.cut_off()
         elif not group.saved.is_fenced:
             lease.remove_leftover()
@@ -401,10 +403,18 @@ class Home:
                 group.tell(f"cannot copy the latest writes: {flush.error}")
         self._holds = [hold for hold in self._holds if not hold.is_over]
 
+    def _must_fence_for_exit(self) -> bool:
+        """Whether a shutdown cannot stop the services, and no resignation will fence them."""
+        group = self._group
+        is_stuck = self.shutdown is not None and not self.shutdown.is_complete and bool(group.host_failure())
+        return is_stuck and self._lease.covers_all and must_stop_with_agent(group) and not successor_at_shutdown(group)
+
     def _flush_last_writes(self) -> None:
-        """Flush when a failure has stopped or frozen the writers."""
+        """Flush when a failure has stopped, frozen or fenced the writers."""
         group, lease = self._group, self._lease
-        if self._is_engine_down(ENGINE_NOTICE_S):
+        if self._is_fenced_for_exit:
+            has_stopped = lease.is_closed
+        elif self._is_engine_down(ENGINE_NOTICE_S):
             has_stopped = not group.is_running()
         else:
             has_stopped = group.saved.is_fenced and lease.has_expired and (group.has_stopped() or self._is_frozen())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from gary.core.deployments.health.memory_waits import lacking_bytes
 from gary.core.deployments.scheduling.grades import Grade
 from gary.identity import NodeId
 from gary.spec import Partition
@@ -26,7 +27,8 @@ def ranked_holders(group: Participant, since: float = -math.inf) -> list[NodeId]
     ranks = {}
     for node in sorted(group.record.holders):
         if may_succeed(group, node) and (report := group.report_of(node, since)) and report.newest:
-            ranks[node] = -group.fitness(node).grade, report.newest
+            lacking = lacking_bytes(group.state, group.slots, group.here.cluster.room(node))
+            ranks[node] = -group.fitness(node).grade, -lacking, report.newest
     return sorted(ranks, key=lambda node: ranks[node], reverse=True)
 
 
@@ -39,3 +41,14 @@ def best_holder(group: Participant) -> NodeId:
 def successor_at_shutdown(group: Participant) -> NodeId:
     """Return the holder that should take over, or an empty string. With ``hold``, only an operator moves the data."""
     return "" if group.spec is None or group.spec.mode is Partition.HOLD else best_holder(group)
+
+
+def must_stop_with_agent(group: Participant) -> bool:
+    """Whether the services must stop before their agent stays down, because a takeover would lose their next writes.
+
+    The holders' fitness does not count: one that cannot start the services now may do so later.
+    """
+    if len(group.record.all_voters) > 1:
+        return True
+    may_move = group.spec is not None and group.spec.mode is not Partition.HOLD
+    return may_move and any(map(group.is_staying, group.record.holders))
