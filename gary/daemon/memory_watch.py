@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable, Collection, Mapping
 
 from gary.core.host.memory_room import MemorySample
@@ -62,7 +63,10 @@ class MemoryWatch:
                 self._original_scores[id] = score
                 replace_oom_score(pid, score, VICTIM_SCORE)
             elif not victims[id] and score == VICTIM_SCORE:
-                replace_oom_score(pid, score, self._original_scores.pop(id, 0))
+                try:
+                    replace_oom_score(pid, score, self._original_scores.pop(id, 0))
+                except PermissionError:  # All processes of a rootless user may have a minimum above 0.
+                    replace_oom_score(pid, score, max(0, oom_score(os.getpid()) or 0))
 
     async def _pids(self, ids: Collection[str] | None = None) -> dict[str, int]:
         pids: dict[str, int] = {}

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import TypeVar
 
 from gary.core.io.io_requests import ContainerLoad, HostLoad, UsageSeen
 from gary.runtime import host
-from gary.runtime.base import ContainerRuntime, Usage, UsageRuntime
+from gary.runtime.base import ContainerRuntime, LocalRuntime, Usage, UsageRuntime
+from gary.runtime.container_memory import used_by_container
 from gary.runtime.errors import RuntimeFailure
+from gary.runtime.host_memory import host_memory
 
 INTERVAL_S = 1.0
 """The time over which CPU usage is averaged, as in ``docker stats``."""
@@ -38,11 +41,12 @@ async def _twice(sample: Callable[[], Awaitable[T]]) -> tuple[T, T]:
 async def _of_host() -> HostLoad | str:
     try:
         before, after = await _twice(lambda: asyncio.to_thread(host.cpu_times))
-        total_bytes, available_bytes = host.memory_bytes(), host.memory_bytes(field="MemAvailable")
+        memory = await asyncio.to_thread(host_memory)
     except (OSError, ValueError) as error:
         return f"cannot read the host's usage: {error}"
     share = (after.busy_ticks - before.busy_ticks) / max(1, after.total_ticks - before.total_ticks)
-    return HostLoad(round(100 * min(1.0, max(0.0, share)), 2), after.cpus, total_bytes - available_bytes, total_bytes)
+    used_bytes = memory.total_bytes - memory.available_bytes
+    return HostLoad(round(100 * min(1.0, max(0.0, share)), 2), after.cpus, used_bytes, memory.total_bytes)
 
 
 async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mapping[str, ContainerLoad | str]:
@@ -51,11 +55,26 @@ async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mappi
     try:
         async with asyncio.timeout(TIMEOUT_S):
             before, after = await _twice(lambda: runtime.usage(ids))
+            if isinstance(runtime, LocalRuntime):
+                after = await asyncio.to_thread(_corrected, after, await runtime.main_processes(after))
     except TimeoutError:
         return dict.fromkeys(ids, f"the {runtime.name} runtime did not report usage within {TIMEOUT_S:g} s")
     except RuntimeFailure as error:
         return dict.fromkeys(ids, str(error))
-    return {id: _load(before[id], after[id]) for id in ids if id in before and id in after}
+    except (OSError, ValueError) as error:
+        return dict.fromkeys(ids, f"cannot read the host's memory: {error}")
+    missing = f"the {runtime.name} runtime reports no usage for it"
+    return {id: _load(before[id], after[id]) if id in before and id in after else missing for id in ids}
+
+
+def _corrected(usages: Mapping[str, Usage], pids: Mapping[str, int]) -> Mapping[str, Usage]:
+    """An engine reports 0 bytes without a memory cgroup, and does not know the limits of the cgroups above it."""
+    found, total_bytes = dict(usages), host_memory().total_bytes
+    measured = used_by_container({id: pid for id, pid in pids.items() if not usages[id].memory_bytes})
+    for id in pids:
+        used_bytes, limit_bytes = measured.get(id, found[id].memory_bytes), found[id].memory_limit_bytes or total_bytes
+        found[id] = replace(found[id], memory_bytes=used_bytes, memory_limit_bytes=min(limit_bytes, total_bytes))
+    return found
 
 
 def _load(before: Usage, after: Usage) -> ContainerLoad:

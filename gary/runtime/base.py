@@ -248,6 +248,7 @@ class StartRequest:
       image declares, given its path, or raises ``StartRefused``.
     - ``hostname``: the hostname of a replica that keeps it, if the service sets none. Empty means the default.
     - ``data_targets``: the targets of the mounts to which no other instance of the service may write meanwhile.
+    - ``is_oom_victim``: the agent will raise this run's OOM score to 999. A ``LocalRuntime`` may do so earlier.
     """
 
     name: str
@@ -260,6 +261,7 @@ class StartRequest:
     image_volume: Callable[[str], Awaitable[Mount]] | None = field(default=None, compare=False, repr=False)
     hostname: str = ""
     data_targets: tuple[str, ...] = ()
+    is_oom_victim: bool = False
 
 
 def unread_reason(service: Service) -> str:

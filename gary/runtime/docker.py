@@ -21,7 +21,7 @@ import math
 import secrets
 import time
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -55,6 +55,7 @@ from gary.runtime.docker_other_writers import OtherWriters
 from gary.runtime.docker_pull_stream import Pulls
 from gary.runtime.docker_stops import was_stopped
 from gary.runtime.docker_volume_links import create_volume
+from gary.runtime.early_oom_score import starting_as_victim
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,
@@ -553,7 +554,8 @@ class DockerRuntime:
             async with self._connection.engine(START_S_MAX) as docker:
                 if not self._connection.is_podman:
                     await self._connect_networks(container_id, request.attachments[1:])
-                await docker.containers.container(container_id).start()
+                async with starting_as_victim(container_id, self._proc) if request.is_oom_victim else nullcontext():
+                    await docker.containers.container(container_id).start()
         except Refused as error:
             await self.stop(container_id, 0)
             refusal = PortTaken if api.is_port_in_use_error(error.detail) else StartRefused

@@ -10,7 +10,7 @@ from gary.runtime.docker_api import seconds_of
 
 
 def usage_of(stats: Mapping[str, Any]) -> Usage | None:
-    """Parse a response of ``containers/ID/stats``. Return None if the container is not running."""
+    """Parse a response of ``containers/ID/stats``. Return None if the container is not running or not measured."""
     at_s, memory = seconds_of(stats.get("read")), stats.get("memory_stats") or {}
     if not at_s:
         return None

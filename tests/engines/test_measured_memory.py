@@ -72,3 +72,44 @@ def test_the_loss_of_a_full_host_is_predicted_and_kills_no_neighbour():
         agent.gary("accept", f"{waiting()[0]}/web/1", "--low-memory")
         assert hosts.eventually(kills, 30.0, "the override exhausts a host").isdisjoint(protected)
         assert set(neighbours) <= set(hosts.placed(survivors))
+
+
+def starting_first(version):
+    file = large("mid", mib=180)
+    web = file["services"]["web"]
+    del web["network_mode"]
+    web["command"][2] = f"echo score $$(cat /proc/self/oom_score_adj) of {version}; {web['command'][2]}"
+    web["deploy"]["update_config"] = {"order": "start-first"}
+    return file
+
+
+@pytest.mark.soak
+def test_neither_an_update_nor_an_added_replica_kills_a_neighbour():
+    with cluster(1, is_small=True) as hosts:
+        (host,) = hosts.start_agents(1)
+        agent = host.agent
+
+        def is_measured(name):
+            return agent.ask(f"/v1/deployments/{name}/placement")["slots"][0]["memory"]["expected_bytes"] > 170 * MIB
+
+        def kills():
+            return {id for id, count in host.limits.oom_kills().items() if count}
+
+        hosts.deploy(host, starting_first(1))
+        hosts.deploy(host, starting_first(2))
+        assert f"score {VICTIM_SCORE} of 2" in agent.run("logs", "mid").output
+        hosts.eventually(lambda: [*map(scores, containers(host))] == [[0]], 30.0, "the score ends with the overlap")
+        hosts.deploy(host, large("near", mib=450))
+        hosts.eventually(lambda: is_measured("near") and is_measured("mid"), 40.0, "the applications are measured")
+        host.limits.shift_oom_scores()
+        hosts.deploy(host, starting_first(3))
+        assert "cannot use start-first: h1 has too little free memory" in agent.run("events", "mid").output
+
+        host.limits.shift_oom_scores()
+        protected = {"system", *(each.name for each in containers(host))}
+        assert "gary accept mid/web/2 --low-memory" in agent.run("scale", "mid", "web=2", "--timeout", "5").talk
+        assert "/ 900 MiB" in agent.run("stats", "--no-stream").output
+        assert (len(containers(host)), kills()) == (2, set())
+        agent.gary("accept", "mid/web/2", "--low-memory")
+        assert hosts.eventually(kills, 30.0, "the override exhausts the host").isdisjoint(protected)
+        assert f"score {VICTIM_SCORE} of 3" in agent.run("logs", "mid").output

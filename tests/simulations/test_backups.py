@@ -422,7 +422,7 @@ def test_one_host_creates_the_repository_once() -> None:
     it = Site(shop(on(DB, "n1"), on(BARE, "n2")))
     it.backup()
     del it.store.repositories[ADDRESS]
-    with pytest.raises(CommandError, match="there is no restic repository"):
+    with pytest.raises(CommandError, match=r"cannot back up shop: n\d: there is no restic repository"):
         it.backup()
     assert it.store.creators == ["n1"]
 

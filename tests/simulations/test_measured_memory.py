@@ -9,7 +9,8 @@ import pytest
 from gary import operations as ops
 from gary.core.host.memory_room import EXHAUSTED, MIB
 from gary.errors import CommandError
-from gary.spec import Constraint, Partition, Service, Spec
+from gary.runtime.base import ContainerState
+from gary.spec import Constraint, Order, Partition, Service, Spec, Update
 from simulations.memory_use import MemoryUse
 from tests.simulations.replicated import OFTEN, VOLUME
 from tests.simulations.support import Safely, cluster_of, first_of, growth, replace_with_release, settled, soak
@@ -116,7 +117,7 @@ def test_neither_a_first_deploy_nor_a_start_on_the_own_host_waits():
     hosts.cluster.run(20.0)
     hosts.deploy("large", 760)
     assert hosts.counts() == before
-    hosts.deploy("large", 760, replicas=3)
+    hosts.deploy("others", 760, replicas=2)
     hosts.cluster.run(20.0)
     hosts.deploy("new", 5)
     assert sum(hosts.counts()) == 4
@@ -191,14 +192,50 @@ def test_a_node_of_the_last_release_takes_a_measured_replica():
     assert hosts.cluster.run_until(lambda: hosts.counts() == [0, 1, 1], 60.0)
 
 
-def test_a_further_replica_of_a_large_service_is_killed_before_its_neighbours():
+def test_a_further_replica_of_a_large_service_waits_and_if_accepted_is_killed_before_its_neighbours():
     hosts = SmallHosts()
     for name, mib in (("one", 500), ("two", 500), ("web", 450)):
         hosts.deploy(name, mib)
     hosts.cluster.run(45.0)
     hosts.cluster.deploy(hosts.first, Spec("web", (Service("web", "img", replicas=2),), 3))
     hosts.cluster.run(30.0)
+    assert (hosts.waiting(), hosts.memory.kills) == (["web"], [])
+    hosts.command("ACCEPT", "web", slot="web/2", low_memory=True)
+    hosts.cluster.run(30.0)
     assert set(hosts.memory.kills) == {"web"}
+
+
+@pytest.mark.long
+def test_added_replicas_take_only_the_room_that_there_is_even_where_they_ran_before():
+    hosts = SmallHosts()
+    hosts.deploy("near", 5, replicas=3)
+    hosts.deploy("web", 280)
+    for near_mib, expected in ((5, [3, 3, 3]), (300, [2, 2, 2])):
+        hosts.deploy("web", 280)
+        hosts.memory.sizes["near"] = near_mib * MIB
+        hosts.cluster.run(35.0)
+        hosts.cluster.deploy(hosts.first, Spec("web", (Service("web", "img", replicas=8),), 3))
+        hosts.cluster.run(45.0)
+        assert (hosts.counts(), hosts.memory.kills) == (expected, [])
+
+
+@pytest.mark.parametrize(("near_mib", "count", "overlaps"), [(450, 1, 0), (100, 1, 1), (100, 2, 1)])
+def test_an_update_starts_first_only_if_both_containers_fit(near_mib, count, overlaps):
+    hosts, names = SmallHosts(), ["web", "api"][:count]
+    host, update = hosts.first, Update(order=Order.START_FIRST)
+    hosts.deploy("near", near_mib, host)
+    for name in names:
+        hosts.deploy(name, 180, host, update=update)
+    hosts.cluster.run(45.0)
+    specs = [Spec(name, (Service(name, "img", update=update, command=("new",)),), 3) for name in names]
+    replies = [hosts.cluster.deploy(host, spec) for spec in specs]
+    assert ("too little free memory for a second container" in str(replies[0])) is (not overlaps)
+    seen = []
+    for _ in range(200):
+        hosts.cluster.run(0.1)
+        running = [c.id for c in host.engine.present(hosts.cluster.clock.now) if c.state is ContainerState.RUNNING]
+        seen.append((len(running) - count - 1, sum(host.oom_victims.get(id, False) for id in running)))
+    assert (max(seen), seen[-1], hosts.memory.kills) == ((overlaps, overlaps), (0, 0), [])
 
 
 @pytest.mark.long

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
@@ -149,10 +150,11 @@ class BackupRun:
         job.step = "opening the repository"
         # Two hosts that create a repository at once corrupt it. All sides of a partition agree on the first node.
         may_create = not self._is_opened and coordinators(state)[:1] == [self._node.node]
-        if may_create and not await job.tasks.io(HasRepository(access)):
-            await create_repository(self._node, job, access)
-        else:
-            self.name = catalog.ordered_last(self.name, await job.tasks.io(ListSnapshots(access)))
+        with self._naming_host():
+            if may_create and not await job.tasks.io(HasRepository(access)):
+                await create_repository(self._node, job, access)
+            else:
+                self.name = catalog.ordered_last(self.name, await job.tasks.io(ListSnapshots(access)))
         self._is_opened = True
         if self.only_opens:
             return
@@ -163,7 +165,8 @@ class BackupRun:
         # A restore places data only for services that run.
         spec = started(spec, {service_of(slot) for slot in stopped_slots_with_data(state)})
         shares = slots_by_node(state, self._deployment.view(), names)
-        content = await self._save_content(access, saved_contents(spec))
+        with self._naming_host():
+            content = await self._save_content(access, saved_contents(spec))
         parts = await self._save_slots(access, shares)
         hosts = tuple(sorted(names(node) for node in parts if parts[node]))
         saved = tuple(part for node in sorted(parts) for part in parts[node])
@@ -171,6 +174,14 @@ class BackupRun:
         snapshots = await self._finish(access, Manifest(spec, saved, content, hosts, left_out(state), hostnames))
         if await self._verify(access, snapshots):
             await self._apply_retention(access, snapshots)
+
+    @contextmanager
+    def _naming_host(self) -> Iterator[None]:
+        """Add this host's name to a failure. The operator may have run the command on any other."""
+        try:
+            yield
+        except TaskFailed as error:
+            raise TaskFailed(f"{self._node.cluster.display_name(self._node.node)}: {error}") from error
 
     async def _save_content(self, access: Access, contents: tuple[Content, ...]) -> str:
         if not contents:
@@ -229,7 +240,8 @@ class BackupRun:
         self.job.step = "writing the manifest"
         if self._deployment.state.effective != self._state.effective:
             raise TaskFailed("the application was changed during the backup")
-        snapshots = await self.job.tasks.io(ListSnapshots(access))
+        with self._naming_host():
+            snapshots = await self.job.tasks.io(ListSnapshots(access))
         ids = {short: catalog.full_id(snapshots, self.name, short) for short in manifest.snapshots}
         if not all(ids.values()):
             hint = f" ({_ONE_DIRECTORY})" if access.repository.backend is Backend.DIRECTORY else ""
@@ -238,7 +250,8 @@ class BackupRun:
         manifest = replace(manifest, parts=parts, content=ids.get(manifest.content, ""))
         self._size_bytes += sum(part.size_bytes for part in parts)
         tags = self.name.manifest_tags(len(ids), self._size_bytes, self._date_s)
-        await self.job.tasks.io(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
+        with self._naming_host():
+            await self.job.tasks.io(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
         self._manifest = manifest
         return snapshots
 
@@ -248,7 +261,8 @@ class BackupRun:
         if self.is_manual or is_check_due(self._check, now_s):
             size_bytes = self._size_bytes + sum(backup.size_bytes for backup in catalog.complete_backups(snapshots))
             try:
-                self._check = await check_repository(self.job, access, self._check, size_bytes, now_s)
+                with self._naming_host():
+                    self._check = await check_repository(self.job, access, self._check, size_bytes, now_s)
             except (TaskFailed, Cancelled) as error:  # The backup is complete, even if the job is aborted now.
                 self._warning = f"cannot check the repository, so no old backup was removed: {error}"
         if self._check.damage:
@@ -263,7 +277,8 @@ class BackupRun:
             return
         self.job.step = "removing old snapshots"
         try:
-            await self.job.tasks.io(ForgetSnapshots(access, obsolete))
+            with self._naming_host():
+                await self.job.tasks.io(ForgetSnapshots(access, obsolete))
         except (TaskFailed, Cancelled) as error:
             self._warning = f"cannot remove old snapshots: {error}"
         else:

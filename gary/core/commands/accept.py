@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from gary import operations as ops
 from gary.core.commands.command import Command, Json, save
 from gary.core.commands.node_interface import CommandedNode
@@ -15,6 +13,7 @@ from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.data_places import where
 from gary.core.deployments.data.home_nodes import slots_on_same_host
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.memory_needs import waiver
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot
 from gary.problem_codes import ProblemCode
@@ -46,12 +45,12 @@ async def _accept_low_memory(here: CommandedNode, command: Command, deployment: 
         message = "cannot accept missing data and low memory at once"
         raise CommandError(ErrorCode.BAD_REQUEST, message, "use --empty and --low-memory in separate commands")
     state, draft = deployment.state, deployment.document.draft()
-    records = [*filter(None, map(state.memory_use.get, sorted({slot, *slots_on_same_host(state, slot)})))]
+    records = [*filter(None, (waiver(state, each) for each in sorted({slot, *slots_on_same_host(state, slot)})))]
     if not records:
         message = f"cannot accept low memory for {slot}: it is small or has not run yet, so it never waits for that"
         raise CommandError(ErrorCode.CONFLICT, message, "'gary status' says why a replica does not start")
     for record in records:
-        draft.record_memory(replace(record, turn=record.turn + 1, is_waived=True))
+        draft.record_memory(record)
     await save(here, command, deployment, draft)
     cause = f"{slot} may start on its next host even if that has too little free memory"
     here.events.tell("problem", f"accepted by an operator: {cause}", deployment=deployment.name, slot=slot)

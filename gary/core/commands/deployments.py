@@ -308,6 +308,7 @@ def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Com
     warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
     if command.operation not in (ops.SCALE, ops.STOP, ops.START):
         warnings += updates.warnings(None if state is None else state.spec, spec)
+        warnings += [] if state is None else updates.memory_warnings(state, spec, cluster.room)
     if command.operation is ops.DEPLOY and not drill_of(spec):
         warnings += deploy_warnings.failover_warnings(spec, rooms, seeding.waiting)
     return warnings

@@ -6,14 +6,33 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import PromiseState, Stage, State
+from gary.core.deployments.health.memory_waits import RoomOf
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan, reason_to_stop_first
 from gary.core.deployments.updates.rollbacks import due_rollback
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
+from gary.core.deployments.updates.start_first import lack_of_memory
 from gary.identity import NodeId, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container
-from gary.spec import FailureAction, Order, Service, Spec
+from gary.spec import FailureAction, Order, Service, Spec, fingerprint
+
+
+def memory_warnings(state: State, new: Spec, room_of: RoomOf) -> list[str]:
+    """Return a warning for each replica that lacks the memory to start first, by what its host has published."""
+    changed = {
+        service.name
+        for service in new.services
+        if service.update.order is Order.START_FIRST
+        and fingerprint(service) != fingerprint(state.services.get(service.name, service))
+        and not reason_to_stop_first(state.spec, new, service)
+    }
+    return [
+        f"{slot} will probably stop before its new container starts, despite 'order: start-first': {cause}"
+        for slot, promises in sorted(state.active_promises.items())
+        for promise in promises
+        if service_of(slot) in changed and (cause := lack_of_memory(state, slot, room_of(promise.node)))
+    ]
 
 
 def warnings(old: Spec | None, new: Spec) -> list[str]:

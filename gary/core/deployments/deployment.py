@@ -94,7 +94,9 @@ class Deployment:
             id, here, self.replication, self._drains, self._renumbering
         )
         self.handover = self.slot_supervisor.handover
-        self.memory = ReplicaMemory(id, here, self.replication, self.view, self.slot_supervisor.admission.newcomers)
+        self.memory = ReplicaMemory(
+            id, here, self.replication, self.view, self.slot_supervisor.newcomers, self.slot_supervisor.starting_first
+        )
         self.departure = Departure(id, here, self.replication, self.slot_supervisor, self.view)
         self.inviter = Inviter(id, here, self.replication, self.departure, self.view, self.evaluate)
         self._node = here

@@ -7,6 +7,7 @@ import subprocess
 from gary.core.io.io_requests import SetOomVictims
 from gary.daemon.memory_watch import MemoryWatch
 from gary.runtime.container_memory import VICTIM_SCORE, oom_score, used_by_container
+from gary.runtime.early_oom_score import starting_as_victim
 from tests.gary.runtime.test_host_memory import V2_STAT, write
 
 
@@ -38,3 +39,13 @@ def test_all_processes_of_a_victim_get_their_score_back():
         for is_victim, score in ((True, VICTIM_SCORE), (False, oom_score(os.getpid()))):
             assert asyncio.run(watch.set_victims(SetOomVictims({"c0ffee": is_victim}))) is None
             assert set(map(oom_score, pids)) == {score}
+
+
+async def test_only_the_first_process_of_a_starting_victim_gets_the_score(tmp_path):
+    async with asyncio.timeout(10), starting_as_victim("c0ffee", tmp_path / "proc"):
+        for pid, cgroup, inner in ((5, "conmon-c0ffee", ""), (6, "other", "\t1"), (7, "c0ffee", "\t1")):
+            files = {"oom_score_adj": "0", "status": f"NSpid:\t{pid}{inner}\n", "cgroup": f"0::/{cgroup}\n"}
+            proc, _ = write(tmp_path, {f"proc/{pid}/{name}": text for name, text in files.items()})
+        while (proc / "7/oom_score_adj").read_text() != str(VICTIM_SCORE):  # noqa: ASYNC110 - a thread writes it
+            await asyncio.sleep(0.005)
+    assert (oom_score(5, proc), oom_score(6, proc)) == (0, 0)

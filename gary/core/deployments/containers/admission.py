@@ -25,10 +25,10 @@ from gary.core.deployments.scheduling.assignment import (
     reason_to_withdraw,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.memory_needs import slot_requirement
+from gary.core.deployments.scheduling.memory_needs import is_added, measured_bytes, slot_requirement
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal
 from gary.core.host.resources import AvailableResources
-from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, service_of
+from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot
 from gary.runtime.base import ContainerState
 
 
@@ -44,8 +44,6 @@ class SlotAdmission:
         containers: Callable[[], Containers],
         restart_states: dict[Slot, RestartState],
     ) -> None:
-        self.newcomers: set[Slot] = set()
-        """The slots from another node, and further ones of a large service. ``ReplicaMemory`` removes settled ones."""
         self._id = id
         self._node = here
         self._renumbering = renumbering
@@ -115,9 +113,9 @@ class SlotAdmission:
             promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
         draft.promise(promise)
         last = state.memory_use.get(slot)
-        is_large_and_new = last.host != self._node.node if last else service_of(slot) in state.memory_by_service
-        if slot in state.active_promises or is_large_and_new:
-            self.newcomers.add(slot)
+        is_new_here = last is None or last.host != self._node.node or is_added(state, slot)
+        if slot in state.active_promises or (is_new_here and measured_bytes(state, slot)):
+            self._operations.newcomers.add(slot)
         if not view.owners and not self._node.retained_data.of(self._id):  # Leftover data has its own hostnames.
             assume_hostname(state, self._node.node, slot, draft)
         self._restart_states.pop(slot, None)

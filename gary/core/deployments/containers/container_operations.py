@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import container_name, kept_hostname
 from gary.core.deployments.containers.reconciler import (
@@ -28,6 +30,8 @@ class ContainerOperations:
         self._node = here
         self.busy: set[Slot] = set()
         """Slots with an operation in progress."""
+        self.newcomers: set[Slot] = set()
+        """The slots from another node, and further ones of a large service. ``ReplicaMemory`` removes settled ones."""
         self.without_data: set[Slot] = set()
         """Stateful slots whose first container was created on this node, but has not been started yet."""
         self._preparing: dict[Slot, bool] = {}
@@ -48,7 +52,8 @@ class ContainerOperations:
                     return
                 self.busy.add(slot)
                 self.without_data.discard(slot)
-                self._node.supply.launch(runtime, self.request(state, slot, service, promise.generation))
+                request = self.request(state, slot, service, promise.generation)
+                self._node.supply.launch(runtime, self.as_oom_victim(request) if slot in self.newcomers else request)
             case Stop(container, has_grace):
                 self.busy.add(container.labels.slot)
                 self.mark_stopped(container)
@@ -97,6 +102,11 @@ class ContainerOperations:
         """Build the engine's start request for ``slot``, with the container's name, labels and networks."""
         request = self.unattached_request(state, slot, service, generation)
         return self.attachments(state, slot, service).applied_to(request)
+
+    def as_oom_victim(self, request: StartRequest) -> StartRequest:
+        """Let the kernel kill the container first. ``ReplicaMemory`` ends that, and runs only on a measured host."""
+        is_measured = self._node.advertising.memory_sample is not None
+        return replace(request, is_oom_victim=is_measured and "oom_score_adj" not in dict(request.service.settings))
 
     def unattached_request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
         fingerprint = specs.fingerprint(service)

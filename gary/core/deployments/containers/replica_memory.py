@@ -2,6 +2,7 @@
 
 Growth is recorded at once, and shrinking only when it lasts, so a program that collects garbage causes no writes
 (rule 6). A replica that has come from another host is the kernel's first victim until one of its runs has settled.
+So is the new container of a start-first update, while the old one runs.
 """
 
 from __future__ import annotations
@@ -15,10 +16,12 @@ from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.memory_needs import UNKNOWN_BYTES, memory_need
-from gary.core.deployments.scheduling.memory_records import MemoryRecord
+from gary.core.deployments.scheduling.memory_needs import UNKNOWN_BYTES, measured_bytes, memory_need, overlap_bytes
+from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, MemorySample
 from gary.core.io.io_requests import SetOomVictims
 from gary.identity import DeploymentId, Slot
@@ -66,7 +69,10 @@ class _Run:
 
 
 class ReplicaMemory:
-    """``newcomers``: the slots that this node has taken from another one. ``SlotAdmission`` adds them."""
+    """``newcomers``: the slots that this node has taken from another one. ``SlotAdmission`` adds them.
+
+    ``starting_first``: the slots that have, or are about to get, a second container.
+    """
 
     def __init__(
         self,
@@ -75,12 +81,14 @@ class ReplicaMemory:
         replication: Replication,
         view: Callable[[], ClusterView],
         newcomers: set[Slot],
+        starting_first: StartFirst,
     ) -> None:
         self._id = id
         self._node = here
         self._replication = replication
         self._view = view
         self._newcomers = newcomers
+        self._starting_first = starting_first
         self._runs: dict[Slot, _Run] = {}
 
     def measured(self, sample: MemorySample) -> None:
@@ -107,6 +115,9 @@ class ReplicaMemory:
         if sample is None or not _keeps_running(state, own):
             return NO_NEED
         run = self._runs.get(own.slot)
+        is_old = run is not None and run.container.labels.fingerprint != wanted_fingerprint(state, own.slot)
+        if is_old and own.slot in self._starting_first:
+            return MemoryNeed(overlap_bytes(state, own.slot))
         age_s, used_bytes = (self._node.clock.now - run.since, run.used_bytes or 0) if run else (0.0, 0)
         is_growing = age_s < (SETTLE_S if own.slot in state.memory_use else STARTUP_S)
         expected_bytes = memory_need(state, own.slot).expected_bytes
@@ -125,7 +136,9 @@ class ReplicaMemory:
         promised = {own.slot: state.promised(own) for own in state.promises_of(here.node)}
         self._newcomers.intersection_update(promised)
         containers = sorted((*here.engines.containers(self._id), *here.engines.living(self._id)), key=_run_order)
-        newest = {each.labels.slot: each for each in containers if each.state is ContainerState.RUNNING}
+        running = [each for each in containers if each.state is ContainerState.RUNNING]
+        newest = {each.labels.slot: each for each in running}
+        doubled = {each.labels.slot for each in running if each.id != newest[each.labels.slot].id}
         before, self._runs, changes = self._runs, {}, dict[str, bool]()
         for slot, container in newest.items():
             if (service := promised.get(slot)) is None:
@@ -136,20 +149,28 @@ class ReplicaMemory:
             self._runs[slot] = run
             if now >= run.since + SETTLE_S:
                 self._newcomers.discard(slot)
-            if run.is_victim is not (slot in self._newcomers) and "oom_score_adj" not in dict(service.settings):
-                run.is_victim = changes[container.id] = slot in self._newcomers
+            if container.labels.fingerprint == wanted_fingerprint(state, slot):
+                service = state.service(slot) or service
+            is_victim = slot in self._newcomers or slot in doubled
+            if run.is_victim is not is_victim and "oom_score_adj" not in dict(service.settings):
+                run.is_victim = changes[container.id] = is_victim
         if changes:
             here.questions.ask(SetOomVictims(changes), lambda _: None, self._report_failure)
 
     def _report_failure(self, error: str) -> None:
-        message = f"cannot change the OOM score of a replica that has moved to this host: {error}"
+        message = f"cannot change the OOM score of a new container: {error}"
         self._node.events.tell("container", message, deployment=self._replication.state.name)
 
     def _new_record(self, state: State, own: Promise) -> MemoryRecord | None:
         run, instance = self._runs.get(own.slot), own.generation.instance
         if run is None or run.used_bytes is None or instance in state.removed or not _keeps_running(state, own):
             return None
-        last = state.memory_use.get(own.slot) or MemoryRecord(0, own.slot, instance, own.node, DEFAULT_MEMORY_BYTES)
+        if (last := state.memory_use.get(own.slot)) is None:
+            # Without a record, it counts as its largest sibling. So it needs one even if it stays small.
+            sibling_bytes = measured_bytes(state, own.slot)
+            if run.used_bytes + STEP_BYTES <= sibling_bytes and self._node.clock.now < run.since + STARTUP_S:
+                return None
+            last = MemoryRecord(0, own.slot, instance, NO_HOST if sibling_bytes else own.node, DEFAULT_MEMORY_BYTES)
         size_bytes = run.filter.size_bytes(last.used_bytes, run.used_bytes, self._node.clock.now)
         if (last.host, last.used_bytes) == (own.node, size_bytes):
             return None

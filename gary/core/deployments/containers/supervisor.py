@@ -134,6 +134,7 @@ class SlotSupervisor:
         self._uncopied: dict[Slot, str] = {}
         """The jobs that have succeeded and do not count as completed yet, with the reasons."""
         self.admission = SlotAdmission(id, here, renumbering, self._operations, self.containers, self.restart_states)
+        self.newcomers, self.starting_first = self._operations.newcomers, self._updater.starting_first
         self.freezer = Freezer(id, here)
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)

@@ -25,6 +25,9 @@ class ProblemLog:
         paths, groups = self._node.cluster.paths, [each for each in self._node.replicator.health(id) if each.failure]
         may_have_any = paths or groups or view.faults or view.unreachable or view.entries or state.runs
         may_wait = any(record.host not in view.alive for record in state.memory_use.values())
+        large = (each for each in map(state.services.get, state.memory_by_service) if each is not None)
+        slots = (f"{each.name}/{index + 1}" for each in large for index in range(each.replicas))
+        may_wait = may_wait or any(slot not in state.active_promises for slot in slots)
         if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings):
             return
         from gary.core.deployments.health.problems import problems

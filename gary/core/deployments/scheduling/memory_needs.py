@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES, requirement
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, combined
 from gary.core.host.resources import Requirement
@@ -16,7 +18,7 @@ UNKNOWN_BYTES = 256 * MIB
 
 
 def memory_need(state: State, slot: Slot) -> MemoryNeed:
-    """Return what ``slot`` will take on a new host. One that has run and has no record is small."""
+    """Return what ``slot`` will take on a new host. One that has run and has no measured size is small."""
     if (service := state.service(slot)) is None:
         return NO_NEED
     limit_bytes = service.resources.limit_memory_bytes
@@ -24,16 +26,41 @@ def memory_need(state: State, slot: Slot) -> MemoryNeed:
     def limited(size_bytes: int) -> int:
         return min(size_bytes, limit_bytes or size_bytes)
 
-    if (record := state.memory_use.get(slot)) is not None:
-        must_fit = record.used_bytes > DEFAULT_MEMORY_BYTES and not record.is_waived
-        own_hosts = tuple(sorted({record.host, home_of(state, slot)} - {""}))
-        return MemoryNeed(limited(record.used_bytes), 0, must_fit, own_hosts)
+    record = state.memory_use.get(slot)
+    if size_bytes := measured_bytes(state, slot):
+        must_fit = size_bytes > DEFAULT_MEMORY_BYTES and not (record and record.is_waived)
+        last_hosts = [record.host] if record else [each.node for each in state.by_slot.get(slot, ())]
+        own_hosts = {home_of(state, slot), *(() if is_added(state, slot) else last_hosts)}
+        return MemoryNeed(limited(size_bytes), 0, must_fit, tuple(sorted(own_hosts - {"", NO_HOST})))
     small_bytes = limited(DEFAULT_MEMORY_BYTES)
     if any(promise.once_healthy for promise in state.by_slot.get(slot, ())):
         return MemoryNeed(small_bytes)
-    if sibling_bytes := state.memory_by_service.get(service.name):
-        return MemoryNeed(limited(sibling_bytes))
     return MemoryNeed(small_bytes, limited(UNKNOWN_BYTES) - small_bytes)
+
+
+def measured_bytes(state: State, slot: Slot) -> int:
+    """Return the recorded size of ``slot``, or else of its service's largest replica, or else 0."""
+    record = state.memory_use.get(slot)
+    return record.used_bytes if record else state.memory_by_service.get(service_of(slot), 0)
+
+
+def is_added(state: State, slot: Slot) -> bool:
+    """Whether ``slot`` has no host while its service runs. A host that it had before a scale-down is not its own."""
+    active, name = state.active_promises, service_of(slot)
+    return slot not in active and any(p.once_healthy for s in active if service_of(s) == name for p in active[s])
+
+
+def overlap_bytes(state: State, slot: Slot) -> int:
+    """Return what a second container of ``slot`` needs in a start-first update; 0 if it is small or not measured."""
+    return memory_need(state, slot).expected_bytes if measured_bytes(state, slot) > DEFAULT_MEMORY_BYTES else 0
+
+
+def waiver(state: State, slot: Slot) -> MemoryRecord | None:
+    """Return the record that lets ``slot`` start on its next host in any case; None if it has no measured size."""
+    if state.effective is None or not state.wants(slot) or not (size_bytes := measured_bytes(state, slot)):
+        return None
+    last = state.memory_use.get(slot) or MemoryRecord(0, slot, state.effective.instance, NO_HOST, size_bytes)
+    return replace(last, turn=last.turn + 1, host=NO_HOST if is_added(state, slot) else last.host, is_waived=True)
 
 
 def group_need(state: State, slots: Iterable[Slot]) -> MemoryNeed:

@@ -45,7 +45,7 @@ from gary.core.deployments.updates.replacements import (
     wanted_fingerprint,
 )
 from gary.core.deployments.updates.replica_order import waits_for
-from gary.core.deployments.updates.start_first import StartFirst
+from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory
 from gary.identity import DeploymentId, Slot, service_of
 from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for
 from gary.runtime.base import Container, ContainerState
@@ -80,6 +80,11 @@ class SlotUpdater:
         self._replacements = Replacements(id, here, self._monitor, ENGINE_FAILOVER_S)
         self._slow_stops: dict[Slot, float] = {}
         """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
+
+    @property
+    def starting_first(self) -> StartFirst:
+        """The slots in a start-first update."""
+        return self._start_first
 
     @property
     def is_busy(self) -> bool:
@@ -144,16 +149,29 @@ class SlotUpdater:
             promise.state is PromiseState.HEALTHY and not self._restart_states.get(slot, RestartState()).completed
         )
         if is_serving and starts_first(state, promise):
-            if container is None or not container.anonymous_volumes:
+            if container is not None and container.anonymous_volumes:
+                kind, cause = (
+                    "volumes",
+                    "the old and the new container would both write to the image's anonymous volumes",
+                )
+            else:
+                kind, cause = "container", self._lack_of_memory(state, slot, container, containers.get(slot, ()))
+            if not cause:
                 return self._moved_start_first(state, promise, containers.get(slot, ()), now, wake_up)
-            message = (
-                "cannot use start-first: the old and the new container would both write to the image's anonymous "
-                "volumes"
-            )
-            self._node.events.tell("volumes", message, deployment=state.name, slot=slot)
+            self._node.events.tell(kind, f"cannot use start-first: {cause}", deployment=state.name, slot=slot)
         self._slow_stops[slot] = now + SLOW_STOP_S
         wake_up.by(now + SLOW_STOP_S)
         return self._updated(state, promise, container)
+
+    def _lack_of_memory(self, state: State, slot: Slot, old: Container | None, present: Sequence[Container]) -> str:
+        """Return why a second container would exhaust this host; empty if it would not, or if it has begun."""
+        advertising = self._node.advertising
+        if slot in self._start_first or (sample := advertising.memory_sample) is None:
+            return ""
+        # A second container is left from a superseded update or an earlier agent. The new one takes its place.
+        if any(each != old and sample.containers.get(each.id) for each in present):
+            return ""
+        return lack_of_memory(state, slot, advertising.room())
 
     def _moved_start_first(
         self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
@@ -161,6 +179,8 @@ class SlotUpdater:
         """Advance a start-first update: return the moved promise if the new container is healthy, else the delay."""
         slot, service = promise.slot, state.services[service_of(promise.slot)]
         self._replacements.end(state, slot)
+        if slot not in self._start_first:
+            self._node.advertising.reservations.invalidate(self._id)
         new, restart_state = self._start_first.observe(state, slot, present, now, wake_up)
         observed = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
         if observed.reason_code is ReasonCode.PAUSED:
@@ -287,7 +307,8 @@ class SlotUpdater:
         has_data = not missing_data(self._node, self._id, state, slot, service)
         if isinstance(due, Start) and has_data and self._operations.may_start(service, attached):
             self._operations.busy.add(slot)
-            self._node.supply.launch(runtime, self._operations.request(state, slot, service, state.effective))
+            request = self._operations.request(state, slot, service, state.effective)
+            self._node.supply.launch(runtime, self._operations.as_oom_victim(request))
         elif isinstance(due, Stop):
             self._operations.perform(state, due)
 

@@ -14,6 +14,9 @@ from gary.core.deployments.containers.reconciler import Operation, Wanted, opera
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.scheduling.memory_needs import overlap_bytes
+from gary.core.host.memory_room import MIB, MemoryNeed
+from gary.core.host.resources import AvailableResources
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 
@@ -91,3 +94,11 @@ class StartFirst:
         if new is not None and error:
             new.restart_state = failed(new.restart_state, new.wanted.service.restart, error, now)
         return new is not None
+
+
+def lack_of_memory(state: State, slot: Slot, room: AvailableResources | None) -> str:
+    """Return why a second container of ``slot`` would exhaust the host with ``room``; empty if it would not."""
+    size_bytes = overlap_bytes(state, slot)
+    if room is None or not size_bytes or not room.is_exhausted_by(MemoryNeed(size_bytes, must_fit=True)):
+        return ""
+    return f"{room.name} has too little free memory for a second container of about {size_bytes // MIB} MiB"
