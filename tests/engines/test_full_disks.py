@@ -15,6 +15,7 @@ from tests.engines.disks import write_metadata_until_it_fails
 from tests.engines.engines import IMAGE
 from tests.engines.host_faults import full_disk, paused
 from tests.engines.hosts import Cluster, Host, cluster
+from tests.engines.namespaces import CommandError
 from tests.engines.requirement import require_btrfs, require_engines
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
@@ -130,10 +131,15 @@ def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_wri
         scene = Scene(hosts)
         home, others = scene.home, [host for host in hosts.hosts if host is not scene.home]
 
-        def pids() -> set[int]:
-            return {home.engine.ask("GET", f"/containers/{each.id}/json")["State"]["Pid"] for each in home.running()}
+        def files_after_a_write() -> list[str]:
+            """A crashed service may start once more on the read-only image, and is then stopped for the remount."""
+            script = "touch /data/new && find /data -size 4096k"
+            try:
+                return [name for c in home.running() for name in home.docker("exec", c.id, "sh", "-c", script).split()]
+            except CommandError as error:
+                print(str(error)[-80:])
+                return []
 
-        before = {0, *pids()}
         with scene.service.log, scene.control.log, ExitStack() as stack:
             with paused(home):
                 stack.enter_context(full_disk(home))
@@ -143,9 +149,8 @@ def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_wri
             if crashes:
                 home.machine.run(["sh", "-c", f"kill -KILL {scene.service.root.parent.name}"])
             hosts.always(lambda: not any(host.running() for host in others), 3 * LEASE_S, "no holder takes over")
-            synced, before = scene.service.synced(), before | pids()
+            synced = scene.service.synced()
         began_at = time.monotonic()
-        hosts.eventually(lambda: pids() - before, 30, "the service restarts")
+        hosts.eventually(files_after_a_write, 30, "the service can write")
         print(f"resumed after {time.monotonic() - began_at:.1f} s")
-        files = home.docker("exec", home.running()[0].id, "sh", "-c", "touch /data/new && find /data -size 4096k")
-        assert len(files.split()) >= synced
+        assert len(files_after_a_write()) >= synced
