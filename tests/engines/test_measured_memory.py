@@ -37,7 +37,9 @@ def test_the_loss_of_a_full_host_is_predicted_and_kills_no_neighbour():
         full, *survivors = hosts.start_agents(3)
         agent = survivors[0].agent
         files = [large(name, 1, "node.hostname == h1") for name in LOST]
-        in_parallel(lambda file: hosts.deploy(full, file), [*files, large("near", 2, "node.hostname != h1", mib=330)])
+        near = large("near", 2, "node.hostname != h1", mib=330)
+        near["services"]["web"]["deploy"]["placement"]["max_replicas_per_node"] = 1  # Even if an offer is late.
+        in_parallel(lambda file: hosts.deploy(full, file), [*files, near])
         in_parallel(lambda name: hosts.deploy(full, large(name)), LOST)
         neighbours = hosts.placed(survivors)
         assert len(neighbours) == 2
