@@ -188,6 +188,22 @@ def test_a_forgotten_member_that_returns_is_dismissed_and_drops_the_document() -
     assert {len(s.services) and s.services["web"].image for s in [members[C].document.state]} == {"shop/web:1"}
 
 
+def test_a_member_that_was_cut_off_and_has_forgotten_the_others_does_not_undo_their_deploy() -> None:
+    members = group(A, B, C)
+    members[A].present = members[B].present = [A, B]
+    members[C].present, members[C].missing_since = [C], members[C].now - FORGET_AFTER_S
+    later({C: members[C]}, 1.0)
+    assert {members[C].document.state.members[node].role for node in (A, B)} == {Role.FORGOTTEN}
+    members[C].write(lambda draft: draft.deploy(replace(G1, clock=5000 << 16, author=C), spec(service(image="old"))))
+    members[A].write(lambda draft: draft.deploy(replace(G1, clock=9000 << 16), spec(service(image="new"))))
+    talk(members)
+    for member in members.values():
+        member.present, member.missing_since = [A, B, C], member.now
+        member.deployment.members_changed(C if member.node != C else A, NodeChange.CAME, member.now)
+    talk(members)
+    assert members[C].document.state.services["web"].image == "new"
+
+
 def test_a_dismissal_older_than_the_invitation_is_ignored() -> None:
     members = group(A, B, C)
     mine = members[C].document.facts["members", C]

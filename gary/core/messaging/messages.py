@@ -179,13 +179,15 @@ class Dismissed:
     """Message that the receiver is no longer a member of the deployment.
 
     The receiver or another member recorded this in ``epoch`` with ``counter``. ``proofs`` identify the instances that
-    the sender knows. The message does not apply to other instances with the same name.
+    the sender knows. The message does not apply to other instances with the same name. ``changed_at_s`` is the Unix
+    time of the sender's newest generation, or 0 before Gary 0.17.
     """
 
     deployment: DeploymentId
     epoch: int
     counter: int
     proofs: tuple[bytes, ...] = ()
+    changed_at_s: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -537,7 +539,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     17: (CompareLedger, (_all_bytes, _is_true)),
     18: (LedgerStatements, (_all_bytes,)),
     19: (Acquaintance, (_id, _all_bytes, _is_true)),
-    20: (Dismissed, (_id, _number, _number, _all_bytes)),
+    20: (Dismissed, (_id, _number, _number, _all_bytes, _number)),
     21: (Without, (_id, _is_true)),
     22: (Entrust, (bytes_from, bytes_from, _all_bytes)),
     23: (Entrusted, (bytes_from, bytes_from)),

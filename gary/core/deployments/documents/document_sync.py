@@ -481,7 +481,10 @@ class Replication:
         """Tell a former member that it is no longer a member of the deployment."""
         gone = self.document.facts[MEMBERS, node]
         known = proofs_of_instances(self.state, self._node.node, node)
-        self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known))
+        self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known, self._changed_at_s()))
+
+    def _changed_at_s(self) -> int:
+        return max((generation.wall_s for generation in self.state.specs), default=0)
 
     def node_came(self, node: NodeId, now: float) -> None:
         """Sync with a node that has joined or come back, or ask it for proof if it only claims to have the document."""
@@ -535,13 +538,14 @@ class Replication:
     def received_dismissed(self, sender: NodeId, message: Dismissed) -> bool:
         """Handle a notice that this node is no longer a member. Return whether this node must delete the document.
 
-        In three cases it stays, and sends ``sender`` proof that it has the document:
+        In four cases it stays, and sends ``sender`` proof that it has the document:
 
         - According to this node's document, ``sender`` is not a member either, or is only invited. Then two parts of
           the cluster have removed each other, and each has changes that the other lacks.
         - ``sender`` does not know all current instances, so it refers to an earlier deployment of the same name.
         - The notice refers to an entry older than this node's own latest one. For example, ``sender`` learned that this
           node was leaving, but not that it stayed because no other member was left.
+        - This node has a newer generation. ``sender`` may be the one that was cut off, and would undo that command.
         """
         own, theirs = self._membership_of(self._node.node), self.state.members.get(sender)
         if theirs is not None and theirs.role is not Role.MEMBER and not self.is_leaving:
@@ -554,7 +558,8 @@ class Replication:
             if self.is_leaving:
                 self._dismissed_by.add(sender)
                 return False
-            if (message.epoch, message.counter) > (own.epoch, own.counter):
+            has_newer_generation = 0 < message.changed_at_s < self._changed_at_s()
+            if (message.epoch, message.counter) > (own.epoch, own.counter) and not has_newer_generation:
                 return True
         self._send_acquaintance(sender, asks=True)
         return False
