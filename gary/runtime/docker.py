@@ -393,6 +393,7 @@ class DockerRuntime:
             for attachment in () if self._connection.is_podman else request.attachments[:1]:
                 await self._ensure_network(attachment)
                 docker_networks.attach(body, attachment, await asyncio.to_thread(search_domains))
+                docker_networks.add_fallback_dns(body, request.attachments, version)
                 docker_networks.set_hostname(body, request.name)
             if service.mac_address:
                 docker_networks.set_mac_address(body, service.mac_address, version)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from ipaddress import IPv4Address
 from typing import Any, Final
 
 from gary.network.base import bridge, default_host_name, gateway_of, router_of
@@ -12,6 +13,7 @@ from gary.runtime.base import Attachment
 LABEL_NETWORK: Final = "gary.network"
 _NO_CONTAINER: Final = "gary.invalid"
 _ENDPOINT_MAC_API: Final = (1, 44)
+_DOCKER_26_API: Final = (1, 45)
 
 
 def creation(attachment: Attachment) -> dict[str, Any]:
@@ -66,6 +68,18 @@ def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[
     ]
     body["HostConfig"] |= {"NetworkMode": name, "Dns": [router_of(attachment.subnet)], "DnsSearch": domains}
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}
+
+
+def add_fallback_dns(body: dict[str, Any], attachments: Sequence[Attachment], api_version: tuple[int, int]) -> None:
+    """Let a container that has only internal networks query Gary's router directly if Docker's DNS server fails.
+
+    Backports of the fix for CVE-2024-29018 forward none of its queries (moby/moby#47822), and the version does not show
+    them. Before 26, Docker leaves IPv6 servers in ``resolv.conf`` if they are written in hexadecimal. So the router's
+    address goes there as an IPv4-mapped one.
+    """
+    if api_version < _DOCKER_26_API and all(attachment.is_internal for attachment in attachments):
+        router = IPv4Address(router_of(attachments[0].subnet))
+        body["HostConfig"]["Dns"].append(f"::ffff:{router.packed.hex(':', 2)}")
 
 
 def set_hostname(body: dict[str, Any], container: str) -> None:

@@ -59,6 +59,7 @@ def response_to(host: Host, target: str, port: int, uid: int = 0) -> str:
     return host.machine.run(["sh", "-c", line]).strip()
 
 
+@pytest.mark.old_docker
 def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_and_go(
     hosts: Cluster, tmp_path: Path
 ) -> None:
@@ -66,18 +67,19 @@ def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_a
     first, second = hosts.start_agents(2)
     in_parallel(lambda host: host.engine.import_image(archive, image), (first, second))
     services = {"web": service(first, *SLEEP, image=image), "db": service(second, "musl", image=image)}
-    hosts.deploy(first, {"name": "shop", "services": services})
+    services["db"]["networks"] = ["default", "back"]
+    services["internal"] = services["web"] | {"networks": ["back"]}
+    hosts.deploy(first, {"name": "shop", "services": services, "networks": {"back": {"internal": True}}})
 
-    def prints(program: str, name: str, answer: str) -> bool:
-        return Inside(first, "web/1").run("sh", "-c", f"timeout 3 {program} {name} || true").strip() == answer
+    def prints(slot: str, program: str, name: str, answer: str) -> bool:
+        return Inside(first, slot).run("sh", "-c", f"timeout 3 {program} {name} || true").strip() == answer
 
     answers = {"db": "echo", "tasks.db": "echo", "db.1": "echo", "nobody": "unknown"}
     # As under Docker, an unknown short name goes to the host's DNS server. Without one, musl retries for 5 s.
     with dns_server(first.machine.network, "127.0.0.1", address(first.number)):
-        for program, (name, answer) in product(("glibc", "musl", "go"), answers.items()):
-            hosts.eventually(
-                partial(prints, program, name, answer), DEPLOY_TIMEOUT_S, f"{program} {name} prints {answer}"
-            )
+        for slot, program, (name, answer) in product(("web/1", "internal/1"), ("glibc", "musl", "go"), answers.items()):
+            why = f"{program} {name} prints {answer} in {slot}"
+            hosts.eventually(partial(prints, slot, program, name, answer), DEPLOY_TIMEOUT_S, why)
 
 
 @pytest.mark.old_docker
