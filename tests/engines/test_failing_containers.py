@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -88,19 +89,23 @@ def test_a_deploy_that_rolls_back_shows_the_logs_of_the_removed_container(hosts:
 
 def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostname(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1)
-    initialize = "[ -e /data/t1 ] || for i in 1 2 3 4 5; do touch /data/t$$i; sleep 1; done"
+    initialize = "[ -e /data/t1 ] || { touch /data/t1; until [ -e /go ]; do sleep 0.2; done; sleep 3; touch /data/t2; }"
     script = f"hostname >> /data/names; {initialize}; touch /up; {SERVE}"
     check = {"test": "test -e /up && ping -c 1 $$(hostname)", "interval": "500ms", "retries": 2}
     db = {"image": IMAGE, "command": ["sh", "-c", script], "healthcheck": check, "volumes": ["data:/data"]}
     file = hosts.write({"name": "shop", "services": {"db": db}, "volumes": {"data": None}})
-    deployed = host.agent.run("deploy", str(file))
+    with ThreadPoolExecutor() as pool:
+        deploying = pool.submit(host.agent.run, "deploy", str(file))
+        hosts.eventually(lambda: "not healthy yet" in host.agent.run("status", "shop").output, TIMEOUT_S, "checks fail")
+        host.docker("exec", host.running()[0].id, "touch", "/go")
+    deployed = deploying.result()
     assert deployed.exit_code == 0, deployed.talk
     assert "running, not healthy yet" in deployed.talk
 
     restarted = host.agent.run("restart", "shop/db")
     assert restarted.exit_code == 0, restarted.talk
     found = host.agent.run("exec", "shop/db", "--", "sh", "-c", "cat /data/names; ls /data").output
-    assert found.split() == ["shop-db-1", "shop-db-1", "names", "t1", "t2", "t3", "t4", "t5"]
+    assert found.split() == ["shop-db-1", "shop-db-1", "names", "t1", "t2"]
 
     (container,) = host.running()
     host.docker("stop", container.id)
