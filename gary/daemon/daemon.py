@@ -149,7 +149,7 @@ class Daemon:
         self._start_limiter = StartLimiter()
         self._command = 0
         self._metrics = Metrics()
-        self._stalls = LoopStalls()
+        self._stalls = LoopStalls(lambda: self._io.resources.memory.note_delay())
         self._handlers = HandlerImports()
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
 
+DELAY_S = 0.25
 STALL_S = 1.0
 """A peer that waits this long for the answer to a probe begins to suspect the node."""
 
@@ -12,7 +14,10 @@ _log = logging.getLogger("gary")
 
 
 class LoopStalls:
-    def __init__(self) -> None:
+    """``delayed`` is called after each timer that is at least ``DELAY_S`` late."""
+
+    def __init__(self, delayed: Callable[[], None]) -> None:
+        self._delayed = delayed
         self.counters = {"stalls": 0, "stalled_ms": 0}
         self.gauges = {"longest_stall_ms": 0}
         self._fired_at = -math.inf
@@ -21,6 +26,8 @@ class LoopStalls:
         """All timers that were due during a stall fire after it, and it counts only for the first."""
         late_ms, self._fired_at = round(1000 * (now - max(due_at, self._fired_at))), now
         self.gauges["longest_stall_ms"] = max(self.gauges["longest_stall_ms"], late_ms)
+        if late_ms >= 1000 * DELAY_S:
+            self._delayed()
         if late_ms >= 1000 * STALL_S:
             self.counters["stalls"] += 1
             self.counters["stalled_ms"] += late_ms

@@ -23,17 +23,24 @@ class MemoryWatch:
     def __init__(self, runtimes: Mapping[str, ContainerRuntime]) -> None:
         self._runtimes = runtimes
         self._is_due = asyncio.Event()
+        self._was_delayed = False
         self._original_scores: dict[str, int] = {}
 
     def check(self) -> None:
         """Measure again soon."""
         self._is_due.set()
 
+    def note_delay(self) -> None:
+        """Measure now, because peers must learn of an overload before it silences the agent."""
+        self._was_delayed = True
+        self.check()
+
     async def run(self, report: Callable[[MemorySample | None], None], overloaded: Callable[[Overload], None]) -> None:
         """Report a sample now and after each ``check``, or None if the host cannot be measured."""
         has_failed, before = False, None
         while any(isinstance(runtime, LocalRuntime) for runtime in self._runtimes.values()):
             self._is_due.clear()
+            was_delayed, self._was_delayed = self._was_delayed, False
             try:
                 raised, pids = set(self._original_scores), await self._pids()
                 for id in raised - pids.keys():
@@ -44,7 +51,7 @@ class MemoryWatch:
                 if not has_failed:
                     _log.warning("cannot measure the host's memory, so only reservations count: %s", error)
             else:
-                if pressure.is_exhausted_since(before or pressure):
+                if pressure.is_exhausted_since(before or pressure, was_delayed=was_delayed):
                     overloaded(Overload.OUT_OF_MEMORY)
                 before = pressure
             has_failed = sample is None

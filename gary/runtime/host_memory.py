@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 AVAILABLE_SHARE_MIN = 0.03
+THRASHING_SHARE = 0.15
+"""The code of running programs counts as available memory. Below this share, the kernel may be evicting it."""
 PROC = Path("/proc")
 CGROUPS = Path("/sys/fs/cgroup")
 _LIMIT_FILES = ("memory.max", "memory.limit_in_bytes")
@@ -42,9 +44,10 @@ class MemoryPressure:
     kills: int
     reclaims: int
 
-    def is_exhausted_since(self, before: MemoryPressure) -> bool:
-        has_killed = self.kills > before.kills and self.reclaims > before.reclaims
-        return has_killed or self.available_share < AVAILABLE_SHARE_MIN
+    def is_exhausted_since(self, before: MemoryPressure, *, was_delayed: bool = False) -> bool:
+        """``was_delayed``: the agent's timers have fired late since ``before``."""
+        has_suffered = self.kills > before.kills or (was_delayed and self.available_share < THRASHING_SHARE)
+        return (has_suffered and self.reclaims > before.reclaims) or self.available_share < AVAILABLE_SHARE_MIN
 
 
 def host_memory(proc: Path = PROC, cgroups: Path = CGROUPS) -> HostMemory:

@@ -6,10 +6,12 @@ import sys
 
 import pytest
 
-from gary.daemon import slow_checks
+from gary.daemon import memory_watch, slow_checks
 from gary.daemon.loop_stalls import LoopStalls
 from gary.data.snapshots import WriteCheck
-from gary.runtime.host_memory import host_memory, memory_pressure
+from gary.host_faults import Overload
+from gary.runtime.docker import DockerRuntime
+from gary.runtime.host_memory import MemoryPressure, host_memory, memory_pressure
 
 CHILDREN = """
 import asyncio, subprocess
@@ -38,7 +40,7 @@ def test_only_a_protected_child_inherits_the_agents_oom_score():
 
 
 def test_a_stall_counts_once_for_all_timers_that_it_delays():
-    stalls = LoopStalls()
+    stalls = LoopStalls(lambda: None)
     for due_at, now in ((1.0, 1.2), (2.0, 9.0), (3.0, 9.001), (10.0, 11.5)):
         stalls.note_timer(due_at, now)
     assert stalls.counters | stalls.gauges == {"stalls": 2, "stalled_ms": 8500, "longest_stall_ms": 7000}
@@ -58,6 +60,29 @@ def test_the_host_is_out_of_memory_only_if_its_own_memory_ran_out(
         return memory_pressure(host_memory(tmp_path, tmp_path), tmp_path)
 
     assert sample(available_kb, kills, reclaims).is_exhausted_since(sample(500, 0, 0)) == is_exhausted
+
+
+@pytest.mark.parametrize(
+    ("late_s", "available_share", "reclaims", "found"),
+    [(0.3, 0.1, 1, [Overload.OUT_OF_MEMORY]), (0.1, 0.1, 1, []), (0.3, 0.5, 1, []), (0.3, 0.1, 0, [])],
+    ids=("thrashing", "a full host that keeps up", "a full page cache", "a busy CPU"),
+)
+async def test_a_late_timer_reveals_thrashing_before_the_first_kill(
+    monkeypatch, tmp_path, late_s, available_share, reclaims, found
+):
+    pressures = iter((MemoryPressure(0.5, 0, 0), MemoryPressure(available_share, 0, reclaims)))
+    monkeypatch.setattr(memory_watch, "memory_pressure", lambda host: next(pressures))
+    watch = memory_watch.MemoryWatch({"docker": DockerRuntime(f"unix://{tmp_path}/unused.sock")})
+    samples, overloads = asyncio.Queue(), []
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(watch.run(samples.put_nowait, overloads.append))
+        await samples.get()
+        LoopStalls(watch.note_delay).note_timer(0.0, late_s)
+        if not found:
+            watch.check()
+        await samples.get()
+        running.cancel()
+    assert overloads == found
 
 
 async def test_a_waiting_write_check_passes_only_while_the_device_makes_progress(monkeypatch):
