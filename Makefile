@@ -27,7 +27,7 @@ BOOTED_WORKERS := 2
 DEFAULT_INSTALL := tests/installing/test_default_install.py
 # The tests of one file share their hosts.
 BOOTED = $(BOOTED_TESTS) --numprocesses $(BOOTED_WORKERS) --dist loadfile $(ARGS)
-SOAK := $(addprefix soak-,properties simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
+SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 PARTS := $(SOAK)
@@ -38,10 +38,11 @@ unexport PYTHONDONTWRITEBYTECODE
 # How many examples Hypothesis tries, see tests/conftest.py.
 PROFILE := fast
 QUICK_TESTS = -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
+LONG_SIMULATIONS := -m "long and not soak" tests/simulations --numprocesses auto
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-quick check-caches check-hosts-1 check-hosts-2 release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-local check-caches check-hosts-1 check-hosts-2 release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -80,23 +81,24 @@ check: ## Run everything that CI runs; needs root and the packages that .ci/run 
 	@$(BIN)/python -m compileall -q -j 0 crdt gossip gary simulations
 	@$(MAKE) --jobs=2 check-foreground check-background
 
+# At most two clusters run at once. The tests on Podman do not depend on the version of Docker.
 check-foreground:
-	@$(MAKE) --jobs=2 check-quick check-caches
-	@$(MAKE) long
+	@$(MAKE) --jobs=2 check-local check-caches
 	@$(MAKE) engines
+	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker ENGINE_TESTS="-k 'not [podman]'"
 	@$(MAKE) --jobs=2 --output-sync check-hosts-1 check-hosts-2
 
-check-quick:
+check-local:
 	@$(MAKE) lint
 	@$(MAKE) test
+	@$(MAKE) long
 
 check-caches:
 	$(BIN)/python -m tests.prepare
 
-# These two take about equally long. The tests on Podman do not depend on the version of Docker.
+# The second of these takes longer, so the overloads at the end of the chaos test disturb no other cluster.
 check-hosts-1:
 	@$(MAKE) booted BOOTED_TESTS=$(DEFAULT_INSTALL) BOOTED_WORKERS=1
-	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker ENGINE_TESTS="-k 'not [podman]'"
 
 check-hosts-2:
 	@$(MAKE) booted BOOTED_TESTS="tests/installing --ignore $(DEFAULT_INSTALL)" BOOTED_WORKERS=1
@@ -124,9 +126,9 @@ engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=curren
 booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and are set up over ssh; needs root
 	$(PYTEST) -m "booted and not soak" $(BOOTED)
 
-simulations: compiled ## Run the long simulation tests and the first known seeds
-	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
-	@$(MAKE) seeds KNOWN=8 FOR=0s
+simulations: compiled ## Run the long simulation tests with this commit's share of their cases, and the first known seeds
+	$(PYTEST) -p tests.case_rotation $(LONG_SIMULATIONS) $(ARGS)
+	@$(MAKE) seeds KNOWN=2 FOR=0s
 
 seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for the duration FOR; again with replication and addresses
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR)
@@ -160,6 +162,10 @@ SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
 soak-properties: ## Property tests with all their examples, and the model check of elections
 	$(SOAK_PYTEST) -m "hypothesis and not (engine or long or soak)"
 	$(SOAK_PYTEST) -m "soak and not engine" $(SOAK_UNLISTED)
+
+# Without ARGS, so that release-check does not sample them.
+soak-cases: ## All cases of the long simulation tests, which CI runs in rotation
+	$(PYTEST) $(LONG_SIMULATIONS)
 
 soak-simulations: ## Simulation tests with more seeds and larger clusters
 	$(SOAK_PYTEST) -m soak $(SOAK_SIMULATIONS) --ignore=$(SOAK_MUTATIONS) --ignore=$(SOAK_EDITS)

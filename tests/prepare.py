@@ -11,8 +11,7 @@ from tests.installing.debian import HOST_SUITE, cached_system, released_package
 
 def main() -> None:
     released_package(releases()[-1], cached_system(HOST_SUITE))
-    for version in UPGRADED_IN_CI:
-        released(version)
+    released(UPGRADED_IN_CI)
     unpacked()
     mariadb_layer()
     images()

@@ -38,7 +38,7 @@ pytestmark = pytest.mark.engine
 SETTLED_WITHIN_S = 20.0
 REPLICATED_WITHIN_S = 60.0
 FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
-UPGRADED_IN_CI = releases()[1], [old for old in releases() if format_of(old) < formats.READS][-1]
+UPGRADED_IN_CI = [old for old in releases() if format_of(old) < formats.READS][-1]
 """Finishing these upgrades raises the format. CI upgrades from the last release on booted hosts."""
 
 SERVERS = "servers:1"
@@ -97,7 +97,7 @@ def servers(engines: Cluster) -> str:
 @pytest.mark.usefixtures("servers")
 @pytest.mark.parametrize(
     "version",  # 0.1 has no networks, secrets or uploads.
-    [pytest.param(old, marks=() if old in UPGRADED_IN_CI else pytest.mark.soak) for old in releases()[1:]],
+    [pytest.param(old, marks=() if old == UPGRADED_IN_CI else pytest.mark.soak) for old in releases()[1:]],
 )
 def test_a_release_is_upgraded_with_its_features_in_use_and_no_request_fails(hosts: Cluster, version: str) -> None:
     former, is_replicated = released(version), format_of(version) >= formats.REPLICATION

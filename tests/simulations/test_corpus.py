@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 CORPUS = sorted((Path(simulations.__file__).parent / "corpus").glob("*.toml"))
 
 
+@pytest.mark.every_case
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("file", CORPUS, ids=lambda file: file.stem)
 def test_regression_scenarios_pass(file: Path, seed: int) -> None:

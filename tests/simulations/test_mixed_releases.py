@@ -88,6 +88,7 @@ def test_three_versions_run_one_application_in_the_format_of_the_oldest() -> Non
 
 
 @pytest.mark.parametrize("old", [version for version in releases() if format_of(version) >= formats.REPLICATION])
+@pytest.mark.every_case
 def test_replicated_data_survives_an_upgrade_and_fails_over_between_versions(old: str) -> None:
     world = Replicated(release=old)
     cluster, first = world.cluster, world.deploy(database())

@@ -71,6 +71,7 @@ def formats_of(hosts: Sequence[Host]) -> set[int]:
 
 
 @from_each_release
+@pytest.mark.every_case
 def test_no_container_starts_or_stops_during_upgrade_and_downgrade(old: str) -> None:
     cluster = cluster_of(4, old=old)
     watch = Safely()

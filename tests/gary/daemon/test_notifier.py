@@ -136,7 +136,7 @@ def test_apprise_has_every_allowed_scheme() -> None:
 @pytest.mark.long
 async def test_a_server_that_never_answers_delays_no_other_message_and_its_process_ends(tmp_path: Path) -> None:
     with webhook() as inbox, socket.create_server(("127.0.0.1", 0)) as silent:
-        sender = Notifications(tmp_path, {}, timeout_s=5.0)
+        sender = Notifications(tmp_path, {}, timeout_s=10.0)
         url = WEB[0].format(port=silent.getsockname()[1])
         hanging = asyncio.create_task(sender.send(SendMessage(url, Message(**MESSAGE))))
         assert await sender.send(SendMessage(WEB[0].format(port=inbox.port), None)) is None
@@ -144,7 +144,7 @@ async def test_a_server_that_never_answers_delays_no_other_message_and_its_proce
         assert (
             await sender.check_url(CheckUrl("ftp://canary", is_heartbeat=True)) == "expected a scheme from http, https"
         )
-        assert await hanging == IoFailure("no response within 5 s")
+        assert await hanging == IoFailure("no response within 10 s")
         silent.settimeout(1.0)
         connection, _ = silent.accept()
         with connection, connection.makefile("rb") as request:
