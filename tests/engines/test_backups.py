@@ -300,6 +300,7 @@ def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts:
     assert len(home.engine.containers(running=False)) == 1
 
 
+@pytest.mark.soak
 def test_a_stopped_application_is_saved_and_restored_after_its_volumes_were_pruned(hosts, project):
     everyone = hosts.start_agents(1)
     everyone[0].engine.import_image(image_archive(), IMAGE)

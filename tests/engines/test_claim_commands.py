@@ -300,6 +300,7 @@ def is_degraded(host: Host, cause: str) -> bool:
     return found["state"] == "degraded" and f"cannot hold {IP}: {cause}" in json.dumps(found["problems"])
 
 
+@pytest.mark.soak
 def test_the_floating_ip_is_assigned_again_after_a_partition_and_after_a_power_loss_while_the_api_fails(
     hosts: Cluster, provider: Provider, tmp_path: Path
 ) -> None:

@@ -51,6 +51,7 @@ def test_07_both_sides_of_a_partition_converge_and_merge_into_one_application_ag
     assert any(event.get("deployment") == "shop" for event in superseded), superseded
 
 
+@pytest.mark.soak
 def test_12_no_replica_moves_while_one_host_drops_all_packets_from_another(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))

@@ -52,8 +52,9 @@ def pruning(host: Host, pause_s: float, is_time: Callable[[], bool] = lambda: Tr
             loop.result()
 
 
-@pytest.mark.parametrize("pauses_s", [(), pytest.param((0.05, 0.2, 0.5, 0.7, 1.0, 1.5), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("pauses_s", [(), (0.05, 0.2, 0.5, 0.7, 1.0, 1.5)])
 @pytest.mark.usefixtures("restored_images")
+@pytest.mark.soak
 def test_a_move_loses_nothing_while_both_hosts_are_pruned(hosts: Cluster, pauses_s: Sequence[float]) -> None:
     require_copying()
     everyone = hosts.start_agents(2)

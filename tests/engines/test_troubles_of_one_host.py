@@ -118,6 +118,7 @@ def test_an_agent_that_starts_on_a_full_disk_runs_its_replicas_and_rejoins_once_
         hosts.eventually_each_once(slots(4), RECOVERY_TIMEOUT_S, "4 run, each once")
 
 
+@pytest.mark.soak
 def test_13_a_full_disk_blocks_only_operations_that_need_to_write(hosts: Cluster) -> None:
     host = hosts.hosts[2]
     with host.small_disk(SMALL_DISK):
