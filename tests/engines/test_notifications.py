@@ -20,7 +20,6 @@ pytestmark = pytest.mark.engine
 MESSAGE_S = 30.0
 
 
-@pytest.mark.soak
 def test_a_power_loss_is_reported_within_30_s_by_webhook_and_mail_and_no_url_leaks(hosts: Cluster) -> None:
     since_s, nodes, outside = time.time(), hosts.start_agents(3), hosts.hosts[3]
     server, opener = address(outside.number), partial(in_namespace, outside.machine.network)

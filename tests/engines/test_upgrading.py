@@ -39,7 +39,7 @@ SETTLED_WITHIN_S = 20.0
 REPLICATED_WITHIN_S = 60.0
 FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
 UPGRADED_IN_CI = [old for old in releases() if format_of(old) < formats.READS][-1]
-"""Finishing these upgrades raises the format. CI upgrades from the last release on booted hosts."""
+"""Finishing this upgrade raises the format. CI upgrades from the last release on booted hosts."""
 
 SERVERS = "servers:1"
 SITE_PORT, DATABASE_PORT = 8080, 6379
