@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 import tempfile
 import time
 import types
@@ -33,6 +34,7 @@ TAKE_OVER_TIMEOUT_S = 20.0
 """The time limit for failing over a dead host's replicas. That takes about 4 s; the rest allows for a busy machine."""
 
 # Delete the devices first. That stops wireguard-go and immediately frees the names of their veth peers.
+# Do not poll with wg: Debian 12's wireguard-go can deadlock on a request while it exits (wireguard-go pull request 78).
 _REMOVE_ROUTERS = """
 for router in $(ls /run/netns); do
     for device in $(ip -netns $router -brief link | sed '/^lo /d; s/[@ ].*//'); do
@@ -41,7 +43,7 @@ for router in $(ls /run/netns); do
     ip netns delete $router
     for table in $router $router-guard; do nft "add table ip $table; delete table ip $table"; done
     nft "add table bridge $router; delete table bridge $router"
-    while wg show ${router}0 >/dev/null 2>&1; do sleep 0.02; done
+    while grep -q /wireguard/${router}0.sock /proc/net/unix; do sleep 0.02; done
 done
 """
 _FIREWALL = f"""
@@ -198,6 +200,15 @@ class Host:
         """Give a small host half a core and a disk of this ``speed``."""
         return self.limits.throttled(self.disk.device, speed)
 
+    def remove_routers(self, timeout_s: float = 30.0) -> None:
+        """Remove the routers of killed agents. Reboot the host if a wireguard-go does not exit."""
+        try:
+            self.machine.run(["sh", "-c", _REMOVE_ROUTERS], timeout_s=timeout_s)
+        except subprocess.TimeoutExpired:
+            print(f"rebooting {self}, because its router was not removed within {timeout_s:g} s")
+            self.power_off()
+            self.power_on()
+
     def end_ingress_proxies(self) -> None:
         """Kill the IPv6 port proxies that outlive a killed agent.
 
@@ -303,7 +314,7 @@ class Cluster:
             host.agent.log.unlink(missing_ok=True)
             host.reset_docker_client()
             host.engine.remove_everything()
-            host.machine.run(["sh", "-c", _REMOVE_ROUTERS])
+            host.remove_routers()
             host.machine.run(["ip", "address", "flush", "dev", "eth0", "dynamic"])  # floating addresses
             host.end_ingress_proxies()
 
