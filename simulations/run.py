@@ -56,6 +56,9 @@ BACKUP_S = 60.0
 SAMPLES = 300
 FORMING_TIMEOUT_S = 120.0
 REST_S = 20.0
+LATE_WORK_S = 60.0
+"""How long the last steps of a recovery can take. The longest is the replacement of a failing holder."""
+LONG_REST_PERIODS = 6
 ORDERS_KNOWN_S = 1.0
 DEPLOY_ANSWER_S = 15.0
 """How long the recovery waits for the answer to a deploy. One whose agent has died gets none."""
@@ -142,11 +145,9 @@ class Run:
         self._schedule.end()
         self._start_all()
         yield from self._recover()
-        self.checkers.idle_activity.begin(self.cluster)
-        yield from self._advance(REST_S)
+        yield from self._rest()
         if self._is_stopped():
             return
-        self.checkers.idle_activity.end(self.cluster)
         self._check_expectations(observer)
         self.result.is_whole = True
 
@@ -258,6 +259,27 @@ class Run:
             problems = self._problems()
         for checker, message in problems:
             checker.found(self.cluster, f"{message} ({within_s:g} s after the last fault)")
+
+    def _rest(self) -> Iterator[float]:
+        """Check that the cluster is idle.
+
+        After random faults, activity may be the last steps of the recovery. The cluster then gets time to finish, and
+        must pass the recovery checks again and be idle for much longer, which a loop cannot.
+        """
+        has_random_faults = self.scenario.chance.for_s > 0
+        first = IdleActivity() if has_random_faults else self.checkers.idle_activity
+        yield from self._idle_period(first)
+        if has_random_faults and first.findings:
+            yield from self._advance(LATE_WORK_S)
+            yield from self._recover()
+            for _ in range(LONG_REST_PERIODS):
+                yield from self._idle_period(self.checkers.idle_activity)
+
+    def _idle_period(self, checker: IdleActivity) -> Iterator[float]:
+        checker.begin(self.cluster)
+        yield from self._advance(REST_S)
+        if not self._is_stopped():
+            checker.end(self.cluster)
 
     def _is_deploying(self) -> bool:
         """Whether a deploy may still create a document. Until it has, the checkers see nothing that is missing."""

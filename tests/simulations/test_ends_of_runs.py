@@ -6,7 +6,7 @@ from simulations.checkers.floating_addresses import AddressHolders
 from simulations.checkers.idle import WRITES_MAX, IdleActivity
 from simulations.run import REST_S, Run
 from simulations.scenarios.deployment_specs import specs_of
-from simulations.scenarios.model import Deployments, Hosts, Scenario
+from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
 from tests.simulations.support import cluster_of, settled
 
 pytestmark = pytest.mark.long
@@ -54,3 +54,22 @@ def test_the_holder_may_repeat_its_claim_once_and_an_expelled_node_may_leave_its
     cluster.answer(other, "expel", {"node": claimant.name})
     cluster.run(5.0)
     assert unfinished not in AddressHolders().judge(cluster)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("is_random", "times_s", "checks"),
+    [(True, [15], set()), (False, [15], {"steadiness"}), (True, range(15, 400, 110), {"steadiness"})],
+)
+def test_only_random_faults_excuse_late_writes_and_only_if_they_end(is_random, times_s, checks):
+    chance = RandomFaults(for_s=1.0 if is_random else 0.0, kinds={"duplication": 1})
+    run = Run(Scenario(for_s=5.0, hosts=(Hosts(2),), chance=chance))
+    storage = run.cluster.hosts[0].storage
+
+    def write():
+        storage.writes_count += 10
+
+    for at_s in times_s:
+        run.cluster.clock.after(at_s, write)
+
+    assert {finding.check for finding in run.run_to_completion().findings} == checks
