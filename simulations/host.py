@@ -58,6 +58,7 @@ class Host:
     Disk:
 
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
+    - ``rollbacks``: its contents before and after each time that a fault restored an old copy.
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
     - ``volume_names``: the groups in the last ``KeepVolumeNames``.
@@ -123,6 +124,7 @@ class Host:
     boots: int = 0
     credentials: Credentials = NO_CREDENTIALS
     backup: MemoryStorage | None = None
+    rollbacks: list[tuple[MemoryStorage, MemoryStorage]] = field(default_factory=list)
     engine_hangs: bool = False
     canary_error: str = ""
     oom_victims: dict[str, bool] = field(default_factory=dict)

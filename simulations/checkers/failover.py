@@ -15,6 +15,7 @@ from gary.data.snapshots import Store
 from gary.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition
 from simulations.checkers.base import Checker
+from simulations.checkers.forgotten_votes import has_forgotten_successor
 from simulations.checkers.membership import expelled
 from simulations.checkers.permissions import Permissions, accepts_loss, accepts_two_homes
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, writes_in
@@ -54,8 +55,8 @@ class Succession:
 class Successions:
     """Finds the predecessor of each writer that becomes reachable.
 
-    A slot has one latest writer, until ``heal`` or an operator lets it continue from older data. The slot is then
-    *split*: the earlier writer's host may not know, so each of the two can have successors.
+    A slot has one latest writer, until ``heal``, an operator or a forgotten vote lets it continue from older data. The
+    slot is then *split*: the earlier writer's host may not know, so each of the two can have successors.
     """
 
     def __init__(self, cluster: Cluster, writes: ReplicatedWrites, orders: CommandLog) -> None:
@@ -121,9 +122,15 @@ class Successions:
             or (is_forgotten and writer.host is not before.host and _is_redeployed(writer, before))
         )
         orders = self._permissions.use(writer, before)
-        is_allowed = is_unrelated or any(map(accepts_loss, orders))
+        is_reinstated = (
+            writer.store is not None
+            and writer.host is not before.host
+            and has_forgotten_successor(self._cluster, writer.host, writer.store)
+        )
+        is_allowed = is_unrelated or is_reinstated or any(map(accepts_loss, orders))
         # A home that had stopped loses nothing to a forced promotion, but may start again before it learns of that.
-        if any(map(accepts_two_homes, orders)) or (lost_s and (is_unrelated or Partition.HEAL in modes)):
+        has_two_homes = is_reinstated or any(map(accepts_two_homes, orders))
+        if has_two_homes or (lost_s and (is_unrelated or Partition.HEAL in modes)):
             latest[:] = [other for other in latest if other.host is not writer.host]
         else:
             latest.remove(before)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from gary.host_faults import HostFault
+from gary.storage.memory import MemoryStorage
 from simulations.checkers.membership import active_hosts
 from simulations.content.files import ON_DISK
 from simulations.faults.base import FaultContext, Undo, kill_agents
@@ -108,7 +109,7 @@ class DiskForgets:
                     continue  # The host was replaced meanwhile and has a new disk.
                 if host.agent is not None:
                     world.cluster.kill(host)
-                host.storage.restore(copy)
+                roll_back_disk(host, copy)
                 world.start(host)
 
         return undo if affected else None
@@ -159,6 +160,11 @@ class DiskRestored:
         return kill_agents(world, [host for host in hosts if host.backup is not None], meanwhile=_restore)
 
 
+def roll_back_disk(host: Host, copy: MemoryStorage) -> None:
+    host.rollbacks.append((host.storage.copy(), copy))
+    host.storage.restore(copy)
+
+
 def _wipe(host: Host) -> None:
     host.storage.wipe()
     host.files.lose(ON_DISK)
@@ -167,6 +173,6 @@ def _wipe(host: Host) -> None:
 
 def _restore(host: Host) -> None:
     assert host.backup is not None
-    host.storage.restore(host.backup)
+    roll_back_disk(host, host.backup)
     host.files.lose(ON_DISK)
     host.content_store.stored.clear()
