@@ -10,16 +10,20 @@ from gary.core.stored.stored_records import (
     has_trust_state,
     put_cluster,
     put_epoch,
+    put_expelled,
     put_host_boot,
     put_ids,
     put_peer,
     put_seed,
+    read_expelled,
     read_host_boot,
     read_node,
     read_peer_names,
     read_peers,
+    read_statements,
 )
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of
+from gary.core.trust.ledger_entries import expels
 from gary.errors import StorageFailed
 from gary.identity import NodeId
 from gary.storage.base import DeleteRecord, Stored, Table, Write
@@ -45,6 +49,8 @@ class Boot:
     - ``unwritten``, ``failure``: the startup writes that failed, and the error.
     - ``host_epoch``: the epoch of the first agent start since the host booted; 0 if no reboot is known. Containers
       reported in earlier epochs died in the reboot.
+    - ``was_expelled``: the node was expelled from a cluster whose records it has lost. It must not resume the
+      deployments of that cluster.
     """
 
     key: KeyPair
@@ -58,6 +64,7 @@ class Boot:
     unwritten: tuple[Write, ...] = field(default=(), repr=False)
     failure: str = ""
     host_epoch: int = 0
+    was_expelled: bool = False
 
     @property
     def node(self) -> NodeId:
@@ -75,29 +82,32 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
     epoch = node.epoch + 1 if is_known else 1
     seed = node.seed if is_known else entropy(SEED_SIZE_BYTES)
     key = KeyPair(seed)
-    former = tuple(id for id in node.ids if id != node_id_of(key.public))
+    own = node_id_of(key.public)
+    former = tuple(id for id in node.ids if id != own)
     trust = stored.records[Table.TRUST]
     cluster, secret = node.cluster, node.secret
     is_enrolled = len(cluster) == CLUSTER_ID_SIZE_BYTES and len(secret) == SECRET_SIZE_BYTES
     is_founded = is_known and is_enrolled and has_trust_state(trust)
     if not is_founded:
         cluster, secret = entropy(CLUSTER_ID_SIZE_BYTES), entropy(SECRET_SIZE_BYTES)
-    peers = tuple(
-        Peer(id, address)
-        for id, address in read_peers(stored.records[Table.PEER]).items()
-        if id != node_id_of(key.public)
-    )
+    loses_expulsion = not is_founded and any(expels(raw, own) for _, raw in read_statements(trust))
+    was_expelled = loses_expulsion or read_expelled(stored.records[Table.NODE]) == own
+    peers = tuple(Peer(id, address) for id, address in read_peers(stored.records[Table.PEER]).items() if id != own)
     host_epoch = _host_epoch(stored, boot_id, epoch)
     writes: list[Write] = [
         put_seed(seed),
         put_epoch(epoch),
         *([put_host_boot(boot_id, host_epoch, epoch)] if boot_id else []),
         *put_cluster(cluster, secret),
-        put_ids((node_id_of(key.public), *former)),
+        put_ids((own, *former)),
+        *([put_expelled(own)] if loses_expulsion else []),
         *([] if is_founded else [DeleteRecord(Table.TRUST, name) for name in sorted(trust)]),
     ]
     names = read_peer_names(stored.records[Table.NODE])
-    return Boot(key, epoch, cluster, secret, is_founded, former, peers, names, host_epoch=host_epoch), writes
+    identity = Boot(
+        key, epoch, cluster, secret, is_founded, former, peers, names, host_epoch=host_epoch, was_expelled=was_expelled
+    )
+    return identity, writes
 
 
 def _host_epoch(stored: Stored, boot_id: str, epoch: int) -> int:

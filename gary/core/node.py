@@ -343,6 +343,9 @@ class Node:
 
     def join_error(self) -> CommandError | None:
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
+        if self.enrolment.was_expelled:
+            hint = "run 'gary leave' first, which stops its containers and makes it a new node"
+            return CommandError(ErrorCode.REFUSED, "cannot join: this node was expelled from its cluster", hint)
         others = sum(m.node != self.node and m.status is not Status.LEFT for m in self.swim.members())
         if others:
             message = f"this node is already in a cluster with {others} other {'node' if others == 1 else 'nodes'}"
@@ -437,7 +440,7 @@ class Node:
 
     @property
     def is_expelled(self) -> bool:
-        return self.node in self.standing.ledger.expulsions
+        return self.node in self.standing.ledger.expulsions or self.enrolment.was_expelled
 
     @property
     def is_on_hold(self) -> bool:

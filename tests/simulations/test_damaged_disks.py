@@ -101,3 +101,25 @@ def test_a_host_that_lost_the_ca_key_reports_it_and_gets_it_back_by_rejoining(se
     join_again(cluster, host)
     assert holds_ca_key(host)
     assert "token" in str(cluster.answer(host, "invite"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("table", "key"), [(Table.NODE, "cluster"), (Table.NODE, "secret"), (Table.TRUST, "root")])
+def test_an_expelled_host_that_has_forgotten_its_cluster_starts_nothing_until_it_leaves(table, key):
+    cluster = settled(cluster_of(3, 1), app(3))
+    first, _, host = cluster.hosts
+    cluster.answer(first, "expel", {"node": host.name})
+    cluster.run(10.0)
+    assert not restart_with_damaged_record(cluster, host, table, key)
+    cluster.kill(host)
+    cluster.start(host)
+    cluster.run(90.0)
+    assert not any(host.name in names for names in cluster.running().values())
+    refusal = cluster.command(host, "join", {"token": cluster.answer(first, "invite")["token"]}).error
+    assert "'gary leave'" in str(refusal)
+
+    cluster.answer(host, "leave")
+    assert cluster.run_until(lambda: host.agent is None, 30.0)
+    cluster.start(host)
+    join_again(cluster, host)
+    assert cluster.deploy(host, app(4)).error is None

@@ -26,6 +26,7 @@ class Enrolment:
         self.cluster = boot.cluster
         self.secret = boot.secret
         self.former = boot.former
+        self.was_expelled = boot.was_expelled
         self.peers = {peer.node: peer.address for peer in boot.peers}
         """The peers to contact after a restart, with their addresses."""
         self._names = boot.peer_names

@@ -10,6 +10,7 @@ The records, by table and name:
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
                  drained            present while an operator has drained the node
+                 expelled           the node's id, if it was expelled from a cluster whose records it has lost
                  notices            [notice, ...]: what the receivers of notifications were told (``notices``)
                  known_hosts        [cluster, [[node, name, address, [deployment, ...], is_replaced], ...]] (``losses``)
                  present_at         the Unix time at which the node last knew that it was not absent (``trust.hold``)
@@ -54,7 +55,7 @@ from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
-_PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
+_PEER_NAMES, _HOST_BOOT, _DRAINED, _EXPELLED = "peer_names", "host_boot", "drained", "expelled"
 _NOTICES, _DIRECTORIES = "notices", "directories/"
 KNOWN_HOSTS, PRESENT_AT = "known_hosts", "present_at"
 _EXPIRED = "expired"
@@ -135,6 +136,14 @@ def read_host_boot(records: Records) -> tuple[str, int, int] | None:
 
 def put_host_boot(boot_id: str, host_epoch: int, epoch: int) -> Write:
     return _put(Table.NODE, _HOST_BOOT, [boot_id, host_epoch, epoch])
+
+
+def read_expelled(records: Records) -> NodeId:
+    return records.get(_EXPELLED, b"").decode(errors="replace")
+
+
+def put_expelled(node: NodeId) -> Write:
+    return PutRecord(Table.NODE, _EXPELLED, node.encode())
 
 
 def read_drained(records: Records) -> bool:

@@ -216,6 +216,16 @@ def read(raw: bytes, cluster: bytes) -> Signed:
     return Signed(raw, signer, _statement(body))
 
 
+def expels(raw: bytes, node: NodeId) -> bool:
+    """Whether a statement expels ``node``. This checks no signature, so use it only for the node's own disk."""
+    try:
+        _, _, body = msgpack.unpackb(raw)
+    except UNREADABLE:
+        return False
+    statement = _statement(body)
+    return isinstance(statement, Expulsion) and statement.node == node
+
+
 def _fields(statement: Statement) -> list[Any]:
     match statement:
         case Rotation(root, cross_certificate, until_s, is_urgent):

@@ -304,7 +304,7 @@ class _Examination:
             lacks_secret=here.standing.lacks_secret and here.settings.vouches,
             others_until_s=tuple(until_s - wall_s for until_s in here.standing.overlaps_until_s(wall_s)),
             is_refused=here.trust.is_left_behind or here.is_on_hold,
-            is_expelled=here.node in expulsions,
+            is_expelled=here.is_expelled,
             expelled=tuple(sorted(statements[0].name for statements in expulsions.values())),
             contested=tuple((first, other) for first, other in sorted(contested)),
         )
