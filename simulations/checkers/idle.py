@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.agent import Agent
-from gary.core.replication.home.snapshot_schedule import INTERVAL_S
+from gary.core.replication.home.snapshot_schedule import INTERVAL_S, INTERVAL_S_MIN, LOAD_BYTES_PER_S
 from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.identity import service_of
 from gary.spec import Service
@@ -84,7 +84,10 @@ class IdleActivity(Checker):
         held = Counter(name for name, _ in sizes)
         snapshots, minimums = _sequences(cluster)
         snapshots, minimums = snapshots - self._snapshots, minimums - self._minimums
-        if snapshots > sum(1 + math.ceil(idle_s / _interval_s(each.replicate)) for each in groups if each.replicate):
+        is_loaded = cluster.transfer_service.stores.changed_bytes >= LOAD_BYTES_PER_S * INTERVAL_S
+        round_s = INTERVAL_S_MIN if is_loaded else INTERVAL_S
+        intervals_s = (_interval_s(each.replicate, round_s) for each in groups if each.replicate)
+        if snapshots > sum(1 + math.ceil(idle_s / interval_s) for interval_s in intervals_s):
             self.found(cluster, f"the homes took {snapshots} snapshots while the cluster was idle")
         claims = _writes_for_claims(cluster)
         late = Counter(name for name, _, _ in _late_records(cluster) - self._late_records)
@@ -96,12 +99,12 @@ class IdleActivity(Checker):
         agents = max(1, len(cluster.live()))
         rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
         copies = sum(each.replicate.copies for each in groups if each.replicate and each.replicate.follows_changes)
-        if rate > QUIET_BYTES_PER_S + (len(groups) * GROUP_BYTES_PER_S + copies * ROUND_BYTES / INTERVAL_S) / agents:
+        if rate > QUIET_BYTES_PER_S + (len(groups) * GROUP_BYTES_PER_S + copies * ROUND_BYTES / round_s) / agents:
             self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
 
 
-def _interval_s(settings: Replicate) -> float:
-    return INTERVAL_S if settings.follows_changes else settings.every_s
+def _interval_s(settings: Replicate, round_s: float) -> float:
+    return round_s if settings.follows_changes else settings.every_s
 
 
 def _sequences(cluster: Cluster) -> tuple[int, int]:

@@ -2,11 +2,14 @@
 
 import pytest
 
+from gary.core.replication.home.snapshot_schedule import RecentRounds
+from gary.spec.replication import Replicate
 from simulations.checkers.floating_addresses import AddressHolders
 from simulations.checkers.idle import WRITES_MAX, IdleActivity
 from simulations.run import REST_S, Run
 from simulations.scenarios.deployment_specs import specs_of
 from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
+from tests.simulations.replicated import Replicated, database
 from tests.simulations.support import cluster_of, settled
 
 pytestmark = pytest.mark.long
@@ -73,3 +76,19 @@ def test_only_random_faults_excuse_late_writes_and_only_if_they_end(is_random, t
         run.cluster.clock.after(at_s, write)
 
     assert {finding.check for finding in run.run_to_completion().findings} == checks
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("changed_bytes", "interval_s", "is_reported"), [(10**7, 2.5, False), (10**7, 1.5, True), (10**5, 2.5, True)]
+)
+def test_only_load_allows_more_snapshots_up_to_a_limit(changed_bytes, interval_s, is_reported, monkeypatch):
+    monkeypatch.setattr(RecentRounds, "interval_s", lambda self, others: interval_s)
+    world, idle = Replicated(), IdleActivity()
+    world.cluster.transfer_service.stores.changed_bytes = changed_bytes
+    world.deploy(database(replicate=Replicate()))
+    world.cluster.run(10.0)
+    idle.begin(world.cluster)
+    world.cluster.run(REST_S)
+    idle.end(world.cluster)
+    assert any("snapshots" in each.said for each in idle.findings) == is_reported
