@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from gary.core.io.effects import Reply
+from gary.core.trust.ledger_entries import root_name
 from gary.errors import StorageFailed
 from gary.storage.base import Table
-from simulations.checkers.membership import expelled
+from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -61,13 +62,24 @@ class Joins:
             self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
             host.is_joining = len(self._cluster.hosts) > 1
 
+    def invite_outdated(self) -> None:
+        """Start joining the hosts that missed a rotation of the CA until its overlap had ended."""
+        for host in filter(self._is_outdated, active_hosts(self._cluster)):
+            self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
+
+    def _is_outdated(self, host: Host) -> bool:
+        assert host.agent is not None
+        issuer, name = host.agent.standing.tls.issuer, root_name(host.agent.standing.tls.issuer)
+        knowing = (other for other in self._cluster.hosts if other.agent and other.agent.standing.ledger.knows(issuer))
+        return any(all(name not in root for root in other.credentials.roots) for other in knowing)
+
     def look(self) -> None:
         """Advance all pending join attempts, and restart those that have timed out."""
         for name, attempt in list(self._attempts.items()):
             agent = attempt.host.agent
             if agent is None:
                 continue  # Keep the attempt: after a restart the host may consider itself a cluster of its own.
-            if len(agent.alive) > 1 and not _lacks_ca_key(attempt.host):
+            if len(agent.alive) > 1 and not _lacks_ca_key(attempt.host) and not self._is_outdated(attempt.host):
                 del self._attempts[name]
                 attempt.host.is_joining = False
             elif attempt.asked is not None:

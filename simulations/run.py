@@ -249,6 +249,8 @@ class Run:
             yield from self._advance(1.0)
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
+            if any(each.kind == "standstill" for each in self._schedule.happenings):  # No other fault ends an overlap.
+                self._joins.invite_outdated()
             self._undrain()
             self._install_btrfs()
             self._release()
