@@ -40,8 +40,11 @@ class JustifiedStops(Checker):
         self._disk_log = disk_log
         self._last_state: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
         self._unjustified: set[tuple[str, DeploymentId, Slot]] = set()
-        self._replaced: set[tuple[DeploymentId, Slot, Claim]] = set()
-        """The promises that were withdrawn while another was healthy. Its failure may reach the disk with that."""
+        self._justified: set[tuple[DeploymentId, Slot, Claim]] = set()
+        """The promises that were withdrawn while unwanted, or while another was healthy.
+
+        A later generation, or the other's failure, may reach the disk together with the withdrawal.
+        """
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, Notify):
@@ -77,8 +80,9 @@ class JustifiedStops(Checker):
         for id, deployment in host.agent.deployments.items():
             if deployment.state.name == event.deployment and (own := deployment.state.promise(host.node, event.slot)):
                 others = (other for other in active_promises(deployment.state, own.slot) if other.node != own.node)
-                if any(other.state is PromiseState.HEALTHY for other in others):
-                    self._replaced.add((id, own.slot, own.claim))
+                is_unwanted = not is_expected(deployment.state.spec, own.slot)
+                if is_unwanted or any(other.state is PromiseState.HEALTHY for other in others):
+                    self._justified.add((id, own.slot, own.claim))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         """Record the promises that a host withdraws without knowing of another node that runs the slot."""
@@ -97,7 +101,7 @@ class JustifiedStops(Checker):
         # An unwanted slot may be withdrawn. A slow disk may write that together with a generation that wants it again.
         is_wanted = is_expected(state.spec, promise.slot)
         was, self._last_state[key] = self._last_state.get(key), promise.state if is_wanted else None
-        if promise.state is not PromiseState.WITHDRAWN or (id, promise.slot, promise.claim) in self._replaced:
+        if promise.state is not PromiseState.WITHDRAWN or (id, promise.slot, promise.claim) in self._justified:
             self._unjustified.discard(key)
         elif _is_unjustified_withdrawal(state, host, promise, was):
             self._unjustified.add(key)
@@ -107,7 +111,7 @@ class JustifiedStops(Checker):
         deployment = None if host.agent is None else host.agent.deployments.get(id)
         if deployment is None or (promise := deployment.state.promise(host.node, slot)) is None:
             return False
-        if (id, slot, promise.claim) in self._replaced:
+        if (id, slot, promise.claim) in self._justified:
             return False
         return _is_unjustified_withdrawal(deployment.state, host, promise, self._last_state.get((host.name, id, slot)))
 
