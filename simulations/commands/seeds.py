@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import random
+import signal
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -30,6 +31,8 @@ from simulations.scenarios.library import Overrides, find
 from simulations.trials import run_all
 
 BATCH = 16
+CPU_S_PER_HOST_MAX = 60.0
+"""A seed that takes more CPU time fails, because an agent is probably in an endless loop."""
 BAD_DAY = "bad-day"
 MIXED_EVERY = 8
 """One in this many seeds runs a cluster with mixed Gary versions."""
@@ -151,7 +154,18 @@ def play(changes: Overrides, scenario: str = BAD_DAY) -> Result:
     assert changes.seed is not None
     given = None if changes.chance else scenario
     source = PLAIN if given is None else find(given)
-    return Run(changes.apply(source), replay_command(given, changes, changes.seed)).run_to_completion()
+    run = Run(changes.apply(source), replay_command(given, changes, changes.seed))
+    signal.signal(signal.SIGVTALRM, _time_out)
+    # The timer repeats, because a restarted agent may loop too.
+    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_PER_HOST_MAX * run.scenario.nodes, 1.0)
+    try:
+        return run.run_to_completion()
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+
+
+def _time_out(*_: object) -> None:
+    raise RuntimeError(f"the run has not ended after {CPU_S_PER_HOST_MAX:g} s of CPU time for each host")
 
 
 def _deployments(count: int) -> tuple[str, str]:

@@ -51,3 +51,11 @@ def test_a_failing_seed_is_printed_and_fails_the_command_if_it_is_fixed_or_stric
     assert run(["seeds", "--fixed", "1", "--fresh", f"{2 * seeds.BATCH}s", *options]) == exit_code
     assert len(set(played)) == 1 + 2 * seeds.BATCH
     assert ("scope: a leak\n  replay: again\n" in capsys.readouterr().out) == (failing_run is not None)
+
+
+def test_an_endless_loop_fails_its_seed_with_a_replay_command(monkeypatch):
+    monkeypatch.setattr(seeds, "CPU_S_PER_HOST_MAX", 0.05)
+    monkeypatch.setattr(seeds.Run, "steps", lambda run: iter(float, None))
+    result = seeds.play(seeds.replicated_data(1), seeds.REPLICATED_DATA)
+    assert "has not ended after 0.05 s" in result.findings[0].said
+    assert "--seed 1" in result.replay
