@@ -90,8 +90,10 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
     is_founded = is_known and is_enrolled and has_trust_state(trust)
     if not is_founded:
         cluster, secret = entropy(CLUSTER_ID_SIZE_BYTES), entropy(SECRET_SIZE_BYTES)
-    loses_expulsion = not is_founded and any(expels(raw, own) for _, raw in read_statements(trust))
-    was_expelled = loses_expulsion or read_expelled(stored.records[Table.NODE]) == own
+    # An expelled node that leaves deletes its key and its cluster. One with a corrupt key is still that node.
+    previous = node.ids[0] if not is_known and is_enrolled and node.ids else own
+    loses_expulsion = not is_founded and any(expels(raw, previous) for _, raw in read_statements(trust))
+    was_expelled = loses_expulsion or read_expelled(stored.records[Table.NODE]) == previous
     peers = tuple(Peer(id, address) for id, address in read_peers(stored.records[Table.PEER]).items() if id != own)
     host_epoch = _host_epoch(stored, boot_id, epoch)
     writes: list[Write] = [
@@ -100,7 +102,7 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
         *([put_host_boot(boot_id, host_epoch, epoch)] if boot_id else []),
         *put_cluster(cluster, secret),
         put_ids((own, *former)),
-        *([put_expelled(own)] if loses_expulsion else []),
+        *([put_expelled(own)] if was_expelled else []),
         *([] if is_founded else [DeleteRecord(Table.TRUST, name) for name in sorted(trust)]),
     ]
     names = read_peer_names(stored.records[Table.NODE])

@@ -104,7 +104,9 @@ def test_a_host_that_lost_the_ca_key_reports_it_and_gets_it_back_by_rejoining(se
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("table", "key"), [(Table.NODE, "cluster"), (Table.NODE, "secret"), (Table.TRUST, "root")])
+@pytest.mark.parametrize(
+    ("table", "key"), [*((Table.NODE, key) for key in ("cluster", "secret", "seed", "epoch")), (Table.TRUST, "root")]
+)
 def test_an_expelled_host_that_has_forgotten_its_cluster_starts_nothing_until_it_leaves(table, key):
     cluster = settled(cluster_of(3, 1), app(3))
     first, _, host = cluster.hosts
