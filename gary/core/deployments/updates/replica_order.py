@@ -29,15 +29,17 @@ ANY_ADDRESS = ("", "0.0.0.0", "::")
 
 
 def is_done(state: State, view: ClusterView, slot: Slot) -> bool:
-    """Whether ``slot`` has been healthy with the current configuration in this rollout, on any node.
+    """Whether ``slot`` has been healthy with the current configuration in this rollout.
+
+    Only the nodes that run the slot count, if there are any. A container that has ended, such as one from the other
+    side of a partition, does not mean that theirs is up.
 
     After a return to an earlier version, the promises that its first rollout left on other nodes match the spec again.
     They are older than the generation that the slot runs now.
     """
-    promises = state.by_slot.get(slot, ())
+    promises = live_promises(state, view, slot) or state.by_slot.get(slot, ())
     proven = [promise.generation.order for promise in promises if promise.once_healthy and state.is_current(promise)]
-    latest = live_promises(state, view, slot) or promises
-    return bool(proven) and all(promise.generation.order <= max(proven) for promise in latest)
+    return bool(proven) and all(promise.generation.order <= max(proven) for promise in promises)
 
 
 @dataclass(frozen=True, slots=True)

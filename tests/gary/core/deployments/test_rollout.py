@@ -59,6 +59,13 @@ def test_a_slot_that_was_once_healthy_at_the_new_generation_never_blocks_the_nex
     assert waits_for(updated(starting, second, replicas=2, parallelism=1), view(), second) == ("web/1",)
 
 
+@pytest.mark.parametrize("moved", [{}, {"generation": G2, "state": STARTING, "once_healthy": False}])
+def test_an_update_on_the_other_side_of_a_partition_does_not_let_all_slots_stop_at_once(moved):
+    ended = promise(NODES[1], "web/1", generation=G2, once_healthy=True, state=PromiseState.WITHDRAWN)
+    first, second = promise(NODES[0], "web/1", **moved), promise(NODES[0], "web/2")
+    assert waits_for(updated(ended, first, second, replicas=2, parallelism=1), view(), second) == ("web/1",)
+
+
 def test_an_unhealthy_slot_updates_at_once() -> None:
     kept = [promise(NODES[0], "web/1"), promise(NODES[0], "web/2", state=FAILING)]
     assert waiting(updated(*kept, replicas=2, parallelism=1)) == []
