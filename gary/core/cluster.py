@@ -10,7 +10,7 @@ from gary import formats
 from gary.core.advertising import Advertising
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import is_suitable, supports, unmet_constraint
+from gary.core.deployments.scheduling.placement import ignores_drain, is_suitable, supports, unmet_constraint
 from gary.core.deployments.scheduling.zones import Zones
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
@@ -496,10 +496,12 @@ class Cluster:
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
         """Whether ``node`` should run the global ``service``. A node keeps its replica while its engine is down."""
         room = self.room(node)
-        if room is None or not room.accepting or self.reads(node) < state.format:
+        if room is None or self.reads(node) < state.format:
             return False
         kept = state.promise(node, f"{service.name}/{node}")
         is_running_there = kept is not None and kept.state is not PromiseState.WITHDRAWN
+        if not room.accepting and not (is_running_there and ignores_drain(service) and self.is_drained(node)):
+            return False
         if not is_suitable(service, room, is_running_there=is_running_there):
             return False
         has_engine = node != self._node or self._engines.runtime_for(service) is not None

@@ -55,7 +55,7 @@ def unfinished_slots(deployments: Iterable[Deployment], node: NodeId) -> list[Lo
         slots -= {promise.slot for promise in own}
         for promise in own:
             must_move = (
-                not handover.is_stateful(state, promise.slot) and promise.reason_code is not ReasonCode.COMPLETED
+                not handover.stays_when_drained(state, promise.slot) and promise.reason_code is not ReasonCode.COMPLETED
             )
             if must_move or handover.must_reserve(state, promise.slot) is not promise.is_reserved:
                 slots.add(promise.slot)

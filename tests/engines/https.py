@@ -10,12 +10,14 @@ import shutil
 import signal
 import socket
 import ssl
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 
 from tests.engines.engines import image_archive
@@ -24,10 +26,16 @@ from tests.engines.namespaces import address, run
 from tests.engines.requirement import proxy_tools
 
 GUIDE = Path(__file__).parents[2] / "docs/operating/proxies.md"
+_HAPROXY = "haproxy:3.2-alpine"
 _NGINX = r"""
 mkdir -p /var/lib/nginx /var/log/nginx /etc/nginx/conf.d
 [ -e /etc/nginx/conf.d/default.conf ] ||
-    echo "server { listen 80; return 200 '# $SAYS $(hostname)\nup_and_running 1\n'; }" > /etc/nginx/conf.d/default.conf
+    echo "server {
+        listen 80;
+        location / { return 200 '# $SAYS $(hostname)\nup_and_running 1\n'; }
+        location /client { return 200 '\$http_x_real_ip \$http_x_forwarded_for'; }
+        location /upload { root /tmp; dav_methods PUT; client_max_body_size 0; }
+    }" > /etc/nginx/conf.d/default.conf
 echo 'user nobody; pid /tmp/pid; events {} http { include conf.d/*.conf; }' > /etc/nginx/nginx.conf
 exec /usr/sbin/nginx -g 'daemon off;'
 """
@@ -42,14 +50,16 @@ def guide_files() -> dict[str, Any]:
 def load_nginx(hosts: list[Host], directory: Path) -> None:
     """Make an image ``nginx`` that, like the official one, exposes port 80 and stops gracefully.
 
-    Unless it gets a configuration, it answers with a metric and the comment ``# $SAYS HOSTNAME``.
+    Unless it gets a configuration, it answers with a metric and the comment ``# $SAYS HOSTNAME``. ``/client``
+    shows what the proxy says about the client, and ``/upload`` stores a file. The image also serves as HAProxy's.
     """
-    (directory / "nginx.tar").write_bytes(image_archive("nginx"))
+    (directory / "nginx.tar").write_bytes(image_archive("nginx", "haproxy"))
     changes = ("EXPOSE 80", "STOPSIGNAL SIGQUIT", f"CMD {json.dumps(['sh', '-c', _NGINX])}")
     hosts[0].docker("import", str(directory / "nginx.tar"), "nginx")  # Docker 20.10 cannot import with STOPSIGNAL.
     hosts[0].docker("build", "--tag", "nginx", "-", stdin="\n".join(("FROM nginx", *changes)))
+    hosts[0].docker("build", "--tag", _HAPROXY, "-", stdin="FROM nginx\nUSER nobody")
     if hosts[1:]:
-        hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx")
+        hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx", _HAPROXY)
     in_parallel(lambda host: host.docker("load", "--input", str(directory / "nginx.tar")), hosts[1:])
 
 
@@ -61,12 +71,15 @@ def connect(client: Host, host: str, port: int, timeout_s: float) -> socket.sock
 class Browser:
     """One keep-alive connection from ``client`` to the site ``name`` at ``ip``. It trusts only ``root``.
 
-    It sends back the last cookie that it got.
+    It sends back the last cookie that it got. It sends ``prefix`` before the handshake.
     """
 
-    def __init__(self, client: Host, ip: str, name: str, root: str, timeout_s: float = 10.0) -> None:
+    def __init__(
+        self, client: Host, ip: str, name: str, root: str, timeout_s: float = 10.0, prefix: bytes = b""
+    ) -> None:
         self._connection = http.client.HTTPConnection(name)
         with connect(client, ip, 443, timeout_s) as plain:
+            plain.sendall(prefix)
             sock = self._connection.sock = ssl.create_default_context(cadata=root).wrap_socket(
                 plain, server_hostname=name
             )
@@ -74,17 +87,35 @@ class Browser:
         self.certificate = sock.getpeercert(binary_form=True)
         self._headers: dict[str, str] = {}
 
-    def get(self) -> str:
+    def get(self, path="/", headers=()) -> str:
         """Return the first line of the page, or the status if it is not 200."""
-        self._connection.request("GET", "/", headers=self._headers)
+        self._connection.request("GET", path, headers=self._headers | dict(headers))
         response = self._connection.getresponse()
         if cookie := response.getheader("Set-Cookie"):
             self._headers["Cookie"] = cookie.partition(";")[0]
         body = response.read().decode()
         return body.partition("\n")[0].removeprefix("# ") if response.status == 200 else str(response.status)
 
+    def upload_for(self, seconds):
+        """Upload a kilobyte a second, and return whether the server has stored exactly that."""
+        parts = [f"{second:1000}".encode() for second in range(seconds)]
+        self._connection.request("PUT", "/upload", (time.sleep(1) or part for part in parts))
+        self._connection.getresponse().read()
+        return self.get("/upload") == b"".join(parts).decode()
+
     def close(self) -> None:
         self._connection.close()
+
+
+def seen_as(client, ip, name, root):
+    """Return the addresses that the site gets for ``client``, which claims another one in every way that it can."""
+    forged = "192.168.1.2"
+    binary = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c" + socket.inet_aton(forged) * 2 + b"\1\1\1\1"
+    for prefix in (f"PROXY TCP4 {forged} {forged} 1 443\r\n".encode(), binary):
+        with pytest.raises((ssl.SSLError, ConnectionError)):
+            Browser(client, ip, name, root, prefix=prefix).close()
+    with contextlib.closing(Browser(client, ip, name, root)) as browser:
+        return set(browser.get("/client", {"X-Forwarded-For": forged, "X-Real-IP": forged}).split())
 
 
 @dataclass(frozen=True)

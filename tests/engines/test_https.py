@@ -1,4 +1,4 @@
-"""``gary https`` without a floating address, with real Traefik and Pebble. h4 is the internet."""
+"""``gary https`` with real Traefik and Pebble. h4 is the internet."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ import contextlib
 import http.client
 import json
 import re
+import resource
+import select
 import time
 
 import pytest
 
-from tests.engines.https import Browser, acme_server, build_traefik, load_nginx, site
+from tests.engines.https import Browser, acme_server, build_traefik, connect, load_nginx, seen_as, site
 from tests.engines.namespaces import address
+from tests.engines.releases import PRESENT, released
 from tests.engines.requirement import require_btrfs
+from tests.engines.test_upgrading import restart
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
@@ -49,11 +53,15 @@ def test_every_host_serves_the_domains_also_with_late_dns_and_after_the_proxys_h
             hosts.eventually(lambda name=name: {page(host, name) for host in three} == {"shop"}, PATIENCE_S, name)
         assert "the application shop has it" in gary("deploy", str(hosts.write(site("blog", "www.example.com")))).talk
 
+        assert [seen_as(client, host.ip, "shop.example.com", acme.root) for host in three] == [{client.ip}] * 3
+
+        three[0].agent.gary("restart", "edge")
         dns("add-a", addresses=[address(client.number)])
         hosts.deploy(three[0], site("blog", "blog.example.com"))
         hosts.eventually(lambda: "Unable to obtain" in gary("logs", "edge").output, PATIENCE_S, "a request has failed")
         dns("clear-a")
         hosts.eventually(lambda: page(three[0], "blog.example.com") == "blog", PATIENCE_S, "it is retried")
+        assert acme.log.read_text().count("accounts in memory") == 1
 
         saved_at = time.monotonic() + 2.0
 
@@ -74,4 +82,84 @@ def test_every_host_serves_the_domains_also_with_late_dns_and_after_the_proxys_h
         )
         print(f"both sites are back after {time.monotonic() - started:.1f} s")
         assert acme.log.read_text().count("Issued certificate") == issued
+    hosts.reset()
+
+
+def certificate(client, ip, acme):
+    """Return the certificate with which the shop is served at ``ip``, or None."""
+    try:
+        with contextlib.closing(Browser(client, ip, "shop.example.com", acme.root, 1.0)) as browser:
+            return browser.certificate if browser.get().startswith("shop") else None
+    except (OSError, http.client.HTTPException):
+        return None
+
+
+@pytest.mark.parametrize("options", [(), ("--address", address(152))])
+def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_certificates(hosts, tmp_path, options):
+    require_btrfs()
+    three, client = hosts.start_agents(3, release=released("0.16.0")), hosts.hosts[3]
+    agent, ips = three[0].agent, options[1:] or [host.ip for host in three]
+    load_nginx(three, tmp_path)
+
+    def remedies():
+        findings = json.loads(agent.run("doctor", "--json").output)["findings"]
+        return [finding["remedy"] for finding in findings if finding["check"] == "proxy"]
+
+    with acme_server(hosts, client, ips[0], tmp_path) as acme:
+        build_traefik(three[0], acme, tmp_path / "image")
+        agent.gary("https", *options)
+        hosts.deploy(three[0], site("shop", "shop.example.com"))
+        before = hosts.eventually(lambda: certificate(client, ips[0], acme), PATIENCE_S, "the shop is served")
+        assert (seen_as(client, ips[0], "shop.example.com", acme.root) == {client.ip}) == bool(options)
+        for host in three:
+            restart(host, PRESENT)
+            hosts.eventually(lambda host=host: hosts.sees(host, three), PATIENCE_S, "it is back")
+        (remedy,) = remedies()
+        started = time.monotonic()
+        done = agent.run(*remedy.rpartition(": gary ")[2].split())
+        print(done.output, done.talk)
+        assert done.exit_code == 0
+        hosts.eventually(lambda: {certificate(client, ip, acme) for ip in ips} == {before}, PATIENCE_S, "it is kept")
+        print(f"the update took {time.monotonic() - started:.1f} s")
+        assert all(seen_as(client, ip, "shop.example.com", acme.root) == {client.ip} for ip in ips)
+        assert remedies() == []
+    hosts.reset()
+
+
+def test_idle_and_slow_clients_do_not_exhaust_the_proxy(hosts, tmp_path):
+    require_btrfs()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    (host,), slow, client = hosts.start_agents(1), *hosts.hosts[2:4]
+    load_nginx([host], tmp_path)
+
+    def still_open(connections):
+        poll = select.poll()
+        for each in connections:
+            poll.register(each, select.POLLRDHUP)
+        return len(connections) - len(poll.poll(0))
+
+    def print_memory():
+        script = "for p in $(pidof haproxy docker-proxy real-traefik); do grep -E 'Name|Rss[AF]' /proc/$p/status; done"
+        print(host.machine.run(["sh", "-c", script]))
+
+    with acme_server(hosts, client, host.ip, tmp_path) as acme, contextlib.ExitStack() as stack:
+
+        def stalled(source, sent):
+            connection = stack.enter_context(connect(source, host.ip, 443, 5.0))
+            with contextlib.suppress(ConnectionError):
+                connection.sendall(sent)
+            return connection
+
+        build_traefik(host, acme, tmp_path / "image")
+        host.agent.gary("https")
+        hosts.deploy(host, site("shop", "shop.example.com"))
+        hosts.eventually(lambda: certificate(client, host.ip, acme), PATIENCE_S, "the shop is served")
+        print_memory()
+        silent, many = stalled(client, b""), [stalled(slow, b"\x16") for _ in range(2100)]
+        hosts.eventually(lambda: 1990 < still_open(many) <= 2000, 10, "the last ones are refused")
+        late = [stalled(client, b"\x16") for _ in range(20)][10:]
+        assert (certificate(client, host.ip, acme) is not None, still_open(late)) == (True, 10)
+        print_memory()
+        hosts.eventually(lambda: not still_open([silent]), 40, "a silent client is closed")
+        hosts.eventually(lambda: not still_open(late), 150, "idle connections are closed while it is busy")
     hosts.reset()

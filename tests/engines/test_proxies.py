@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,7 @@ import yaml
 
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
-from tests.engines.https import Acme, Browser, acme_server, connect, guide_files, load_nginx
+from tests.engines.https import Acme, Browser, acme_server, connect, guide_files, load_nginx, seen_as
 from tests.engines.namespaces import address
 from tests.engines.requirement import proxy_tools, require_btrfs
 
@@ -69,13 +70,15 @@ class Sites:
         except (OSError, http.client.HTTPException) as error:
             return repr(error)
 
-    def logged_clients(self) -> set[str]:
+    def logged_clients(self, path="/") -> set[str]:
         """Return the IP addresses that Traefik's access log has for requests to the sites."""
         host = self.proxy_host
         (container,) = (each for each in host.running() if each.slot == "traefik/1")
 
         def read() -> set[str]:
-            return {line.split()[0] for line in host.docker("logs", container.id).splitlines() if '"GET / ' in line}
+            return {
+                line.split()[0] for line in host.docker("logs", container.id).splitlines() if f'"GET {path} ' in line
+            }
 
         return self.cluster.eventually(read, PATIENCE_S, "Traefik has logged a request")
 
@@ -125,6 +128,20 @@ def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_addr
     assert sites.logged_clients() == {sites.client.ip}
     with sites.browser("shop") as browser:
         assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
+
+
+def test_a_site_sees_the_clients_address_and_no_client_or_container_can_claim_another(sites):
+    assert seen_as(sites.client, ADDRESS, "shop.example.com", sites.acme.root) == {sites.client.ip}
+    host, site = next((host, each) for host in sites.live for each in host.running() if each.slot == "web/1")
+    request = r"PROXY TCP4 192.168.1.2 192.168.1.2 1 80\r\nGET /forged HTTP/1.0\r\nHost: shop.example.com\r\n\r\n"
+    host.docker("exec", site.id, "sh", "-c", f"printf '{request}' | nc edge_traefik 80")
+    assert "192.168.1.2" not in sites.logged_clients("/forged")
+
+
+def test_an_ipv6_client_does_not_pass_for_one_of_the_lan(sites):
+    (entry,) = (host for host in sites.live for each in host.running() if each.slot == "forwarder/1")
+    (seen,) = seen_as(entry, "::1", "shop.example.com", sites.acme.root)
+    assert not ip_address(seen).is_private
 
 
 @contextlib.contextmanager

@@ -3,13 +3,14 @@
 import re
 import shutil
 import time
+from contextlib import closing
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 import yaml
 
-from tests.engines.https import acme_server, build_traefik, load_nginx, site
+from tests.engines.https import Browser, acme_server, build_traefik, load_nginx, seen_as, site
 from tests.engines.namespaces import address, run, workspace
 from tests.engines.outside import in_namespace
 from tests.engines.requirement import require_btrfs, require_packages
@@ -94,6 +95,10 @@ def test_two_sites_outlive_the_replacement_of_every_host(system):
                     host.eventually(lambda h=host, n=name: f"# {n} " in load(h, n), f"Chromium loads {name}")
 
             wait_for_sites(hosts)
+            for host in hosts:
+                assert seen_as(internet, address(host.number), "shop.example.com", acme.root) == {address(CLIENT)}
+            with closing(Browser(internet, address(first.number), "shop.example.com", acme.root)) as browser:
+                assert browser.upload_for(seconds=300)
             issued = acme.log.read_text().count("Issued certificate")
             for host in hosts:
                 host.until("gary status edge | grep -cw current | grep -x 2 && gary doctor")

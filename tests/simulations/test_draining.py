@@ -222,6 +222,21 @@ def test_a_global_service_stops_on_a_drained_node_and_returns_but_a_global_job_i
     assert is_whole(cluster, host)
 
 
+def test_a_global_service_that_ignores_drains_keeps_running_also_after_a_reboot_until_the_node_leaves():
+    cluster = shop(Service("web", image="img", mode=Mode.GLOBAL, service_labels=(("gary.ignore-drain", "true"),)))
+    first, host, _ = cluster.hosts
+
+    cluster.answer(host, "drain")
+    assert not cluster.run_until(lambda: "n1" not in per_host(cluster), 10.0)
+    assert is_whole(cluster, first)
+    cluster.kill(host, with_host=True)
+    cluster.run(20.0)
+    cluster.start(host)
+    assert cluster.run_until(lambda: "n1" in per_host(cluster) and is_whole(cluster, first), 30.0)
+    cluster.answer(host, "leave")
+    assert per_host(cluster) == {"n0": 1, "n2": 1}
+
+
 def test_a_drain_that_cannot_finish_says_why_and_keeps_the_replica_running() -> None:
     cluster = shop(Service("web", image="img", constraints=(Constraint("node.hostname", True, "n1"),)))
     first, second, third = cluster.hosts

@@ -2,6 +2,7 @@
 
 import json
 import tempfile
+from collections.abc import Sequence
 from importlib.resources import files
 from ipaddress import ip_address
 from pathlib import Path
@@ -10,14 +11,16 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.client import Answer
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_document, print_json, print_stdout, wrapped
 from gary.host_and_port import split_address
 
-_INGRESS = "".join(f"\n      - {{target: {port}, published: {port}, mode: ingress}}" for port in (80, 443))
+_FORWARDERS_IN_LARGE_CLUSTER = 64
+"""A global service cannot have more than twice as many hosts."""
+_ON_EVERY_HOST = 'deploy:\n      mode: global\n      labels: {gary.ignore-drain: "true"}'
 
 
 @subcommand("gary https", "gary https --address 192.168.1.50", "gary https --print > edge.yaml")
@@ -40,8 +43,9 @@ def https(
 ) -> None:
     """Serve the services that have x-gary.domain over HTTPS.
 
-    Deploys Traefik as the application 'edge', on ports 80 and 443. It gets certificates from Let's Encrypt, whose
-    subscriber agreement you accept by that. If its host dies, it starts on another one with the same certificates.
+    Deploys or updates the application 'edge': Traefik, and a forwarder on ports 80 and 443 that passes on each client's
+    address. Traefik gets certificates from Let's Encrypt, whose subscriber agreement you accept by that. If its host
+    dies, it starts on another one with the same certificates.
     """
     from gary.cli.commands import deploy
     from gary.spec.floating_addresses import checked_address
@@ -50,32 +54,39 @@ def https(
         address = None if address is None else checked_address(str(ip_address(address)))
     except ValueError as error:
         raise BadInput(f"invalid --address: {error}", hint="for a DNS name or a claim command, use --print") from error
+    placement = _ON_EVERY_HOST if address is None else f"x-gary:\n      address: {json.dumps(address)}"
     if prints and as_json:
-        print_json({"compose_file": _compose_file(address)})
+        print_json({"compose_file": _compose_file(placement)})
         return
     if prints:
-        print_document(_compose_file(address))
+        print_document(_compose_file(placement))
         return
+    agent = client(context)
+    nodes = [row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive"]
+    if address is None and len(nodes) > 2 * _FORWARDERS_IN_LARGE_CLUSTER:
+        placement = f"deploy:\n      replicas: {_FORWARDERS_IN_LARGE_CLUSTER}"
     with tempfile.TemporaryDirectory() as directory:
-        (file := Path(directory, "edge.yaml")).write_text(_compose_file(address))
+        (file := Path(directory, "edge.yaml")).write_text(_compose_file(placement))
         deploy.deploy.run(context, file, dry_run=dry_run, as_json=as_json)
-    if not as_json:
-        _print_records(client(context), address)
+    if as_json:
+        return
+    if not dry_run:
+        entries = {row["node_name"] for row in agent.call(ops.ENDPOINTS, app="edge")["endpoints"]}
+        nodes = [row for row in nodes if row["name"] in entries]
+    _print_records(nodes, address)
 
 
-def _compose_file(address: str | None) -> str:
-    ports = _INGRESS if address is None else ' ["80:80", "443:443"]'
-    entry = "entries: [node.platform.os == linux]" if address is None else f"address: {json.dumps(address)}"
-    return files("gary.cli").joinpath("https.yaml").read_text().replace(" PORTS", ports).replace("ENTRY", entry)
+def _compose_file(placement: str) -> str:
+    return files("gary.cli").joinpath("https.yaml").read_text().replace("PLACEMENT", placement)
 
 
-def _print_records(agent: Client, address: str | None) -> None:
+def _print_records(nodes: Sequence[Answer], address: str | None) -> None:
     if address is None:
-        rows = (row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive")
-        places = [(split_address(row["address"])[0], f"  ({row['name']})") for row in rows]
+        places = [(split_address(row["address"])[0], f"  ({row['name']})") for row in nodes]
         outcome = (
             "While a host is down, clients that try it wait for a timeout, and most browsers then try the next record. "
-            "Remove its record if it stays down. To keep one address instead, add --address IP to this command."
+            "Remove its record if it stays down, or certificates can fail. To keep one address instead, add "
+            "--address IP to this command."
         )
     else:
         places, outcome = [(address, "")], "If the proxy's host dies, the address moves with the proxy."

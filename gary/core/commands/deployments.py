@@ -13,6 +13,7 @@ from gary import spec as specs
 from gary.core.commands import networks, restored_specs, updates
 from gary.core.commands.command import Command, Json, deployment_name, save
 from gary.core.commands.deploy import deploy_replication, deploy_warnings
+from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
@@ -555,7 +556,7 @@ def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec)
         "generation": 1,
         "created": old is None,
         "changes": changes,
-        "notes": unshared_data_notes(old, new) + deploy_notes(old, new),
+        "notes": [*unshared_data_notes(old, new), *deploy_notes(old, new), *client_notes(old, new)],
         "durable_on": [],
         # All live hosts are considered, because the replicas have not been placed yet.
         "without_network": networks.hosts_without(new.services, here.cluster.alive, here.cluster),

@@ -10,6 +10,8 @@ from typer.testing import CliRunner
 
 from gary.cli.app import app
 from gary.compose import ComposeErrors, load
+from gary.core.commands.deploy.client_notes import client_notes
+from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.spec import Network
 from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in
 from gary.spec.name_clashes import clash_warnings
@@ -80,13 +82,28 @@ def test_an_accepted_domain_is_the_only_name_in_its_rule(written):
         assert domains_in(domain_labels([name], 80).items()) == {name} == {checked_domain(name)}
 
 
-@pytest.mark.parametrize(
-    ("options", "addresses", "ingress"), [([], (), 2), (["--address", "fd00::1"], ("fd00::1",), 0)]
-)
-def test_the_printed_file_is_valid(options, addresses, ingress):
+@pytest.mark.parametrize(("options", "addresses"), [([], ()), (["--address", "fd00::1"], ("fd00::1",))])
+def test_the_printed_file_is_valid_and_only_the_forwarder_accepts_clients(options, addresses):
     printed = CliRunner().invoke(app, ["https", "--print", *options], catch_exceptions=False).stdout
-    (traefik,) = load(None, {}, text=printed, warn=pytest.fail).services
-    assert (traefik.floating_addresses, len(traefik.ingress)) == (addresses, ingress)
+    forwarder, traefik = load(None, {}, text=printed, warn=pytest.fail).services
+    assert (forwarder.floating_addresses, ignores_drain(forwarder)) == (addresses, not addresses)
+    assert (len(forwarder.ports), traefik.ports, traefik.ingress) == (2, (), ())
+
+
+@pytest.mark.parametrize(
+    ("keys", "notes"),
+    [
+        ({}, ["start-first"]),
+        ({"deploy": {"update_config": {"order": "start-first"}}}, []),
+        ({"deploy": {"replicas": 2}}, []),
+        ({"volumes": ["/srv/data:/data"]}, []),
+        ({"ports": [{"target": 80, "published": 81, "mode": "ingress"}]}, ["hide the client's address", "start-first"]),
+    ],
+)
+def test_a_plan_says_what_clients_will_notice_unless_nothing_changes(keys, notes):
+    spec = parse({"domain": "shop.example.com"}, **keys)
+    assert all(part in note for part, note in zip(notes, client_notes(None, spec), strict=True))
+    assert list(client_notes(spec, spec)) == []
 
 
 def test_an_address_must_be_an_ip_address():

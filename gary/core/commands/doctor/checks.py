@@ -9,7 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from gary.core.commands.doctor import capacity, certificates, conditions, deployments, host, networks, peers, versions
+from gary.core.commands.doctor import (
+    capacity,
+    certificates,
+    conditions,
+    deployments,
+    host,
+    networks,
+    peers,
+    proxy,
+    versions,
+)
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.host_faults import Condition
@@ -46,6 +56,7 @@ CHECKS: tuple[Check, ...] = (
     networks.network,
     networks.tunnel,
     networks.ranges,
+    proxy.outdated,
     deployments.transfers,
     deployments.content,
 )

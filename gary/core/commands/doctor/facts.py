@@ -12,6 +12,7 @@ from gary.core.io.data_requests import Feature
 from gary.core.io.io_requests import DiskFacts
 from gary.core.node_profile import Amounts
 from gary.host_faults import Condition
+from gary.spec import Service
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,6 +267,8 @@ class HostFacts:
     """Covers only the deployments that this node is a member of."""
     replication: tuple[ReplicationFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
+    proxies: tuple[tuple[str, Service], ...] = ()
+    """The services of those deployments that have ``docker_socket``, each with its application."""
     drained: tuple[str, ...] = ()
     """The names of the nodes that an operator has drained."""
     capacities: tuple[CapacityFacts, ...] = ()

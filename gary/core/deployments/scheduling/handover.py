@@ -29,6 +29,7 @@ from gary.core.deployments.scheduling.assignment import current_slots, live_prom
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.scheduling.faulty_hosts import has_better_node, is_movable
+from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
@@ -149,6 +150,9 @@ class Handover:
     def is_stateful(self, state: State, slot: Slot) -> bool:
         return is_stateful(state, slot, self.anonymous)
 
+    def stays_when_drained(self, state: State, slot: Slot) -> bool:
+        return self.is_stateful(state, slot) or ignores_drain(state.service(slot))
+
     def is_running_job(self, slot: Slot) -> bool:
         return slot in self._running_jobs
 
@@ -165,7 +169,7 @@ class Handover:
             return slot not in self.anonymous or is_abandoned(state, self._node.node, slot)
         if not advertising.is_draining and slot not in self._requested_until:
             return False
-        return slot not in self._running_jobs and not self.is_stateful(state, slot)
+        return slot not in self._running_jobs and not self.stays_when_drained(state, slot)
 
     def staying_slots(self, state: State) -> list[Slot]:
         """Return the slots that stay on this node while it is drained, including those that only have data here."""

@@ -120,6 +120,13 @@ def _platform_mismatch(platforms: Collection[str], abilities: Capabilities) -> s
     return f"the node's platform is {abilities.platform}, but the image is for {' and '.join(sorted(platforms))}"
 
 
+def ignores_drain(service: Service | None) -> bool:
+    """Whether the replica of a global service keeps running on a node that an operator drains."""
+    return (
+        service is not None and service.mode is Mode.GLOBAL and ("gary.ignore-drain", "true") in service.service_labels
+    )
+
+
 def is_suitable(service: Service, available: AvailableResources, *, is_running_there: bool) -> bool:
     """Whether the node satisfies the service's constraints, platform and policy, regardless of free capacity.
 
