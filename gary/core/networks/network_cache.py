@@ -18,6 +18,10 @@ from gary.identity import DeploymentId, NodeId
 from gary.network.base import Client, PrivateNetwork
 
 
+def _networks_on(node: NodeId, state: State) -> list[str]:
+    return [network for network in state.networks if node in state.allocation.subnets(network)]
+
+
 class NetworkPart:
     """One deployment's networks on the host of ``node``. Each property is computed when it is first needed."""
 
@@ -29,18 +33,9 @@ class NetworkPart:
         self._id = id
 
     @cached_property
-    def _local(self) -> list[str]:
-        """The names of the networks that have a subnet on this host."""
-        return [network for network in self.state.networks if self._node in self.state.allocation.subnets(network)]
-
-    @cached_property
-    def ranges(self) -> list[IPv4Network]:
-        return [self.state.allocation.ranges[network] for network in self._local]
-
-    @cached_property
     def hosts(self) -> list[Mapping[NodeId, Sequence[str]]]:
         """For each network that exists on this host, each node's subnets in it."""
-        return [self.state.allocation.subnets(network) for network in self._local]
+        return [self.state.allocation.subnets(network) for network in _networks_on(self._node, self.state)]
 
     @cached_property
     def subnets(self) -> Mapping[NodeId, Sequence[str]]:
@@ -95,7 +90,9 @@ class NetworkCache:
         self._parts: dict[DeploymentId, NetworkPart] = {}
         self._invalid: set[DeploymentId] = set()
         self._revision = cluster.revision
-        self._ranges: RangeSet | None = None
+        self._ranges = RangeSet()
+        self._ranges_by_id: dict[DeploymentId, list[IPv4Network]] = {}
+        self._invalid_ranges: set[DeploymentId] = set()
         self._combined: Combined | None = None
         self._replaced: dict[DeploymentId, NetworkPart] = {}
         """The outdated parts from which ``_combined`` was computed."""
@@ -103,13 +100,23 @@ class NetworkCache:
     def invalidate(self, deployment: DeploymentId) -> None:
         if deployment in self._parts:
             self._invalid.add(deployment)
+        if deployment in self._ranges_by_id:
+            self._invalid_ranges.add(deployment)
 
     def ranges(self) -> RangeSet:
         """Return the IP ranges of the networks on this host, each owned by its deployment."""
-        parts = self.parts()
-        if self._ranges is None:
-            self._ranges = RangeSet.owned((range, id) for id, part in parts.items() for range in part.ranges)
+        known, invalid, self._invalid_ranges = self._ranges_by_id, self._invalid_ranges, set()
+        if invalid or known.keys() != self._deployments.keys():
+            found = self._ranges_by_id = {
+                id: self._ranges_in(deployment.network_state) if id in invalid or id not in known else known[id]
+                for id, deployment in self._deployments.items()
+            }
+            if found != known:
+                self._ranges = RangeSet.owned((range, id) for id, ranges in found.items() for range in ranges)
         return self._ranges
+
+    def _ranges_in(self, state: State) -> list[IPv4Network]:
+        return [state.allocation.ranges[network] for network in _networks_on(self._node, state)]
 
     def combined(self) -> Combined:
         """Return what all deployments configure on this host. It is computed again only if that differs for one."""
@@ -128,10 +135,10 @@ class NetworkCache:
         invalid, self._invalid = self._invalid, set()
         if self._revision != self._cluster.revision:
             self._revision, self._parts = self._cluster.revision, {}
-            self._ranges = self._combined = None
+            self._combined = None
         if self._parts.keys() != self._deployments.keys():
             invalid |= self._parts.keys() ^ self._deployments.keys()
-            self._ranges = self._combined = None
+            self._combined = None
         guests = (
             [id for id, part in self._parts.items() if part.state.shared]
             if any(map(self._has_network_changed, invalid))
@@ -153,10 +160,9 @@ class NetworkCache:
     def _update(self, id: DeploymentId, state: State, view: ClusterView) -> None:
         part, shares = self._parts.get(id), shares_of(id, state, self._shared_of(state))
         if part is None or part.state is not state or part.shares != shares or part.view != view:
-            new = self._parts[id] = NetworkPart(self._node, id, state, shares, view)
+            self._parts[id] = NetworkPart(self._node, id, state, shares, view)
             if part is not None:
                 self._replaced.setdefault(id, part)
-                self._ranges = self._ranges if new.ranges == part.ranges else None
 
     def compute(self, deployment: Deployment, view: Callable[[], ClusterView]) -> NetworkPart:
         """Return the deployment's part for the given view of the cluster, without caching it."""

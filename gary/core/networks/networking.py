@@ -12,6 +12,7 @@ from functools import lru_cache, partial
 from ipaddress import IPv4Network
 
 from gary.core.advertising import Settings
+from gary.core.batching import Batching
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.containers.connection_draining import Wait
@@ -29,7 +30,7 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes, TakenPorts
 from gary.core.networks.cluster_sockets import ClusterSockets
-from gary.core.networks.network_cache import NetworkCache, combined_networks
+from gary.core.networks.network_cache import Combined, NetworkCache, combined_networks
 from gary.core.networks.path_repairs import Route, routes
 from gary.core.networks.paths import Paths, probe_address
 from gary.core.networks.shared_networks import SharedNetworks
@@ -89,10 +90,20 @@ class Networking:
         self._is_leaving = is_leaving
         self._cache = NetworkCache(swim.node, cluster, deployments, shared_networks.of)
         self._sockets = ClusterSockets(swim.node, clock, questions, events, engines, deployments, self._cache, evaluate)
-        self._silent = SilentPeers(clock, cluster, swim, conditions, questions, self._tunnel_to, self._peer_changed)
+        self._silent = SilentPeers(
+            clock,
+            cluster,
+            swim,
+            conditions,
+            questions,
+            lambda: self._last.networks,
+            self._tunnel_to,
+            self._peer_changed,
+        )
         self._paths = Paths(swim.node, self.mtu, clock, cluster, conditions, questions, events, self._silent.was_silent)
-        self._sharing: Collection[NodeId] = ()
-        """The nodes that shared a network with this one when the configuration was last computed."""
+        self._last = Combined((), {})
+        """The networks and their nodes when the configuration was last computed."""
+        self._batching = Batching(clock)
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
@@ -178,9 +189,8 @@ class Networking:
         profile = self._cluster.profile(node)
         return profile is not None and profile.tunnel_port > 0
 
-    def _tunnel_to(self, node: NodeId) -> Wanted | None:
-        peer = self._peer(node, self._subnets()[node]) if node in self._subnets() else None
-        return None if peer is None else Wanted(self.networks(), (peer,))
+    def _tunnel_to(self, node: NodeId) -> Peer | None:
+        return self._peer(node, self._last.subnets[node]) if node in self._last.subnets else None
 
     def _peer_changed(self, node: NodeId) -> None:
         for id, deployment in self._deployments.items():
@@ -233,7 +243,7 @@ class Networking:
             self._is_watching = True
             self._watch_routes(self._clock.now)
             self._paths.watch()
-        self._silent.consider(self._sharing)
+        self._silent.consider(self._last.subnets)
         if not self.are_on or self._is_busy:
             return
         self._track_deployments()
@@ -244,10 +254,13 @@ class Networking:
         if self._is_starting_up():
             self._serve_dns()
             return
+        if not self._waiting and self._batching.defer():
+            return
         self._is_due = False
         self._revision += 1
-        self._sharing = self._subnets()
-        if self._paths.assess(self._sharing):
+        self._last = self._cache.combined()
+        self._batching.pause(len(self._last.subnets))
+        if self._paths.assess(self._last.subnets):
             self._applied = None  # The cause of a newly broken path may be on this host, where a repair removes it.
         repaired = self._repaired_routes()
         self._paths.publish({route.node for route in repaired if route.via == route.node})

@@ -176,6 +176,8 @@ class Paths:
             return None
         path = self._paths.setdefault(node, _Path(self._mtu))
         before = path.size_bytes
+        if not size and self._probed_until(node) < math.inf:
+            size = before  # Its host has just died. All its peers would publish that, to no purpose.
         path.observe(size, self._clock.now, was_peer_silent=self._was_silent(node))
         if path.size_bytes != before:
             self._events.tell("network", f"the tunnel to {self._cluster.display_name(node)} {self._describe(size)}")

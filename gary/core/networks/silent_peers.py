@@ -8,16 +8,16 @@ from before a power loss counts. Nothing is sent while all peers are alive.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from gary.core.clock import Clock
+from gary.core.clock import Clock, DelayedCall
 from gary.core.cluster import Cluster
 from gary.core.host.conditions import Conditions
 from gary.core.io.io_requests import IoRequests, ProbeTunnel
 from gary.identity import NodeId
-from gary.network.base import Wanted
+from gary.network.base import Peer, PrivateNetwork, Wanted
 from gossip import Status, Swim
 
 PAUSE_S: Final = 1.0
@@ -31,8 +31,8 @@ class SilentPeers:
     """Keeps two sets in ``conditions`` up to date.
 
     ``answering``: the silent peers whose last ping got a reply. ``unwatched``: those that died ``RECENT_S`` ago.
-    ``tunnel_to(node)`` returns what to ping, or None if the node is no peer any more. ``changed(node)`` is called
-    when a dead peer enters or leaves one of the sets.
+    ``tunnel_to(node)`` returns what to ping in ``networks()``, or None if the node is no peer any more.
+    ``changed(node)`` is called when a dead peer enters or leaves one of the sets.
     """
 
     def __init__(
@@ -42,7 +42,8 @@ class SilentPeers:
         swim: Swim,
         conditions: Conditions,
         questions: IoRequests,
-        tunnel_to: Callable[[NodeId], Wanted | None],
+        networks: Callable[[], tuple[PrivateNetwork, ...]],
+        tunnel_to: Callable[[NodeId], Peer | None],
         changed: Callable[[NodeId], None],
     ) -> None:
         self._found = conditions
@@ -50,10 +51,13 @@ class SilentPeers:
         self._cluster = cluster
         self._swim = swim
         self._questions = questions
+        self._networks = networks
         self._tunnel_to = tunnel_to
         self._changed = changed
         self._revision = cluster.revision
         self._pinged: set[NodeId] = set()
+        self._pausing: list[NodeId] = []
+        self._next_pings = DelayedCall(clock, PAUSE_S, self._ping_again)
         self._silent_until: dict[NodeId, float] = {}
 
     def consider(self, peers: Iterable[NodeId]) -> None:
@@ -68,7 +72,7 @@ class SilentPeers:
         for node in silent:
             if node not in self._pinged and before.get(node) != math.inf:
                 self._pinged.add(node)
-                self._ping(node, now)
+                self._ping([node])
 
     def was_silent(self, node: NodeId) -> bool:
         """Whether gossip does not hear ``node``, or did not a moment ago."""
@@ -81,20 +85,35 @@ class SilentPeers:
     def _is_recent(self, node: NodeId) -> bool:
         return node in self._cluster.alive or self._clock.now < self._cluster.missing_since(node) + RECENT_S
 
-    def _ping(self, node: NodeId, now: float) -> None:
-        is_due = self._is_silent(node) and (node in self._found.answering or self._is_recent(node))
-        if is_due and (tunnel := self._tunnel_to(node)) is not None:
+    def _ping(self, nodes: Sequence[NodeId]) -> None:
+        peers = {}
+        for node in nodes:
+            is_due = self._is_silent(node) and (node in self._found.answering or self._is_recent(node))
+            if is_due and (peer := self._tunnel_to(node)) is not None:
+                peers[node] = peer
+            else:
+                self._pinged.remove(node)
+                self._record(node, has_answered=False)
+        if peers:
+            request = ProbeTunnel(Wanted(self._networks(), tuple(peers.values())))
             # A tunnel that cannot be pinged carries no traffic either. Applying the networks reports the error.
-            self._questions.ask(
-                ProbeTunnel(tunnel), partial(self._pinged_once, node), lambda _: self._pinged_once(node, {})
-            )
-        else:
-            self._pinged.remove(node)
-            self._record(node, has_answered=False)
+            self._questions.ask(request, partial(self._pinged_once, peers), lambda _: self._pinged_once(peers, {}))
 
-    def _pinged_once(self, node: NodeId, sizes: Mapping[bytes, int]) -> None:
-        self._record(node, has_answered=any(sizes.values()) and self._is_silent(node))
-        self._clock.after(PAUSE_S, partial(self._ping, node))
+    def _pinged_once(self, peers: Mapping[NodeId, Peer], sizes: Mapping[bytes, int]) -> None:
+        for node, peer in peers.items():
+            self._record(node, has_answered=bool(sizes.get(peer.key)) and self._is_silent(node))
+        self._pausing += peers
+        self._next_pings.schedule()
+
+    def _ping_again(self) -> None:
+        """A request lasts until its slowest ping ends, so only the dead peers that do not answer share one."""
+        nodes, self._pausing, lost = self._pausing, [], []
+        for node in nodes:
+            if node in self._cluster.alive or node in self._found.answering:
+                self._ping([node])
+            else:
+                lost.append(node)
+        self._ping(lost)
 
     def _record(self, node: NodeId, *, has_answered: bool) -> None:
         found = self._found

@@ -187,9 +187,11 @@ def container_offsets(subnet: int) -> range:
 
 
 def address_at(network: IPv4Network, offset: int) -> str:
-    return str(network[offset])
+    """Return ``str(network[offset])``, but faster. Each change of a network formats all its addresses."""
+    number = int(network.network_address) + offset
+    return f"{number >> 24}.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}"
 
 
 def subnet_at(network: IPv4Network, subnet: int) -> str:
     """Return subnet number ``subnet`` of ``network`` in CIDR notation, such as ``10.130.16.16/28``."""
-    return f"{network[subnet * SUBNET_SIZE]}/{SUBNET_PREFIX}"
+    return f"{address_at(network, subnet * SUBNET_SIZE)}/{SUBNET_PREFIX}"

@@ -1,0 +1,48 @@
+"""Handle the news from many peers in batches.
+
+The loss of a zone brings news from every peer, and each round of work reads all peers. A pause between the rounds keeps
+a node's work from growing with the square of their number.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from gary.core.clock import Clock
+
+MANY_PEERS: Final = 16
+"""With fewer peers, there is no pause."""
+PAUSE_PER_PEER_S: Final = 0.02
+PAUSE_S_MAX: Final = 1.0
+"""Shorter than ``DRAIN_S``, so that all members take a container out of service before it stops."""
+
+
+class Batching:
+    """The pause after a round of work. ``resume`` is called at its end, if news has waited for that."""
+
+    def __init__(self, clock: Clock, resume: Callable[[], None] = lambda: None) -> None:
+        self._clock = clock
+        self._resume = resume
+        self._paused_until = -math.inf
+        self._timer: int | None = None
+
+    def pause(self, peers: int) -> None:
+        """Begin a pause, because all news so far has been handled."""
+        if self._timer is not None:
+            self._clock.forget(self._timer)
+        pause_s = min(PAUSE_S_MAX, peers * PAUSE_PER_PEER_S) if peers >= MANY_PEERS else 0.0
+        self._paused_until, self._timer = self._clock.now + pause_s, None
+
+    def defer(self) -> bool:
+        """Leave news to the end of the pause. Return False if there is none, so that the caller must handle it now."""
+        if self._clock.now >= self._paused_until:
+            return False
+        if self._timer is None:
+            self._timer = self._clock.after(self._paused_until - self._clock.now, self._end)
+        return True
+
+    def _end(self, now: float) -> None:
+        self._paused_until, self._timer = now, None
+        self._resume()
