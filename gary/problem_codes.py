@@ -43,8 +43,14 @@ class ProblemCode(StrEnum):
     REPLICATION_INCOMPLETE = "replication_incomplete"
     BACKUP_FAILED = "backup_failed"
     BACKUP_OVERDUE = "backup_overdue"
+    CERTIFICATE_MISSING = "certificate_missing"
+    CERTIFICATE_EXPIRING = "certificate_expiring"
+    CERTIFICATE_EXPIRED = "certificate_expired"
     JOB_FAILED = "job_failed"
     UPDATE_FAILED = "update_failed"
+
+
+CERTIFICATE_CODES = (ProblemCode.CERTIFICATE_MISSING, ProblemCode.CERTIFICATE_EXPIRING, ProblemCode.CERTIFICATE_EXPIRED)
 
 
 class ProblemKind(NamedTuple):
@@ -103,6 +109,8 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.REPLICAS_NOT_SPREAD: ProblemKind(degrades=False, is_warning=True),
     # The replica stays on its host meanwhile.
     ProblemCode.MOVE_WAITING_FOR_MEMORY: ProblemKind(degrades=False, is_warning=True),
+    # No deploy can fix these, and one may have to succeed before the DNS records are changed.
+    **dict.fromkeys(CERTIFICATE_CODES, ProblemKind(degrades=False, check="https", is_logged=True)),
     # These last until the next run or deploy, which must not wait for them to end.
     ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.UPDATE_FAILED: ProblemKind(degrades=False, is_warning=True),

@@ -34,6 +34,7 @@ from gary.core.io.effects import (
     StopContainer,
     StopLogs,
 )
+from gary.core.io.https_requests import ReadServedCertificates
 from gary.core.io.io_requests import (
     AddressRequest,
     AnswerNames,
@@ -85,6 +86,7 @@ from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, HungRequest
 from simulations.lan import Lan, Provider
 from simulations.network import SILENT, Endpoint, Network
+from simulations.proxy_certificates import ProxyCertificates
 from simulations.receivers import Receivers
 
 _pack_time: Final = struct.Struct("<d").pack
@@ -155,6 +157,7 @@ class Driver:
         self.ended: Callable[[Host, Exception], None] | None = None
         self.transfer_service = TransferWorkers(clock, network, counters)
         self.receivers = Receivers()
+        self.proxy_certificates = ProxyCertificates()
         self.provider = Provider(clock)
         self._clock = clock
         self._network = network
@@ -577,6 +580,8 @@ class Driver:
                 self._answer(host, life, SHAPE_S, number, _apply_network(host.private_network, wanted))
             case ServeSockets(listings):
                 self._answer(host, life, INSPECT_S, number, host.serve_sockets(listings))
+            case ReadServedCertificates():
+                self._answer(host, life, DIAL_S, number, self.proxy_certificates.answer(question))
             case AnswerNames(networks):
                 assert host.private_network is not None
                 named = host.private_network.with_names(networks)

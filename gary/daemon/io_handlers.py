@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from gary.daemon.drill_data import DrillData
     from gary.daemon.notifications import Notifications
     from gary.daemon.projects import HostProjects
+    from gary.daemon.served_certificates import ServedCertificates
 
 HANDLERS: Final[Mapping[str, str]] = {
     # Connections to other nodes
@@ -69,6 +70,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "HoldAddress": "addresses.hold",
     "CheckAddress": "addresses.check",
     "ServeSockets": "sockets.update",
+    "ReadServedCertificates": "served_certificates.read",
     # Images and mounted files
     "InspectImage": "content.inspect_image",
     "IdentifyImage": "content.identify_image",
@@ -196,3 +198,9 @@ class IoHandlers:
         from gary.daemon.notifications import Notifications
 
         return Notifications(self.state_dir, self.runtimes)
+
+    @cached_property
+    def served_certificates(self) -> ServedCertificates:
+        from gary.daemon.served_certificates import ServedCertificates
+
+        return ServedCertificates()

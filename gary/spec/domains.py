@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from gary.spec.model import Service
+from gary.spec.limits import DEFAULT_NETWORK
+from gary.spec.model import Service, Spec
 
 PROXY_NETWORK: Final = "proxy"
 """The shared network of the proxy that ``gary https`` deploys."""
+IGNORE_CERTIFICATES: Final = "gary.ignore-certificates"
+"""The service label that lists the domains whose certificates are not checked."""
 _OWN: Final = "gary_"
 """Begins the name of each router that ``x-gary.domain`` adds."""
 _DOMAIN: Final = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
@@ -47,3 +50,29 @@ def declared_domains(service: Service) -> list[str]:
     """Return the names that ``x-gary.domain`` has given to ``service``."""
     rules = ((label, _RULE.fullmatch(label[0])) for label in service.labels)
     return sorted(domains_in(label for label, rule in rules if rule and rule[1].startswith(_OWN)))
+
+
+def https_domains(spec: Spec) -> Iterator[tuple[str, str]]:
+    """Yield each domain for which the proxy in ``PROXY_NETWORK`` should have a certificate, with its service."""
+    networks = {each.name for each in spec.networks if each.external_name == PROXY_NETWORK}
+    for service in (each for each in spec.services if networks.intersection(each.networks or (DEFAULT_NETWORK,))):
+        names = _https_names(service.labels) | _https_names(service.service_labels)
+        names -= _listed(dict(service.service_labels).get(IGNORE_CERTIFICATES, ""))
+        yield from ((name, service.name) for name in sorted(names) if _DOMAIN.fullmatch(name))
+
+
+def _https_names(written: Iterable[tuple[str, str]]) -> set[str]:
+    labels = {key.lower(): value.lower() for key, value in written}
+    if labels.get("traefik.enable") != "true":
+        return set()
+    return domains_in(label for label in labels.items() if _ends_tls(label[0].removesuffix(".rule"), labels))
+
+
+def _ends_tls(router: str, labels: Mapping[str, str]) -> bool:
+    """``websecure`` is the entry point on which the proxy of ``gary https`` gets a certificate for any router."""
+    is_secure = "websecure" in _listed(labels.get(f"{router}.entrypoints", "websecure"))
+    return f"{router}.tls.certresolver" in labels or (is_secure and router.startswith("traefik.http."))
+
+
+def _listed(text: str) -> set[str]:
+    return {each.strip().lower() for each in text.split(",")}

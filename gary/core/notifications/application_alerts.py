@@ -19,7 +19,7 @@ from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import REMEMBERED_S, TURN_S, Alert, Kind, Subject
 from gary.core.replication.prediction import Obstacle, fate_of, recorded_group
 from gary.identity import DeploymentId, NodeId
-from gary.problem_codes import ProblemCode
+from gary.problem_codes import CERTIFICATE_CODES, ProblemCode
 from gary.promotion_hints import promotion_hint
 from gary.reasons import describe
 from gary.shell_commands import shell_command
@@ -137,6 +137,8 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(_about(Kind.OTHER_DATA, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
         case ProblemCode.WRITES_OUTSIDE_MOUNTS:
             yield Alert(_about(Kind.OUTSIDE_WRITES, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
+        case code if code in CERTIFICATE_CODES:
+            yield from _of_certificate(id, problem)
         case ProblemCode.JOB_FAILED:
             yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
         case ProblemCode.REPLICAS_NOT_SPREAD | ProblemCode.DEPENDS_ON_ZONE:
@@ -150,6 +152,16 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
             yield Alert(Subject(Kind.BACKUP, id), title, problem.cause, action)
         case ProblemCode.BACKUP_OVERDUE:
             yield Alert(Subject(Kind.BACKUP, id), title, f"{_capitalised(problem.cause)}.", action, LASTING_S)
+
+
+def _of_certificate(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
+    """An expired certificate has both alerts, so that its expiry is news and does not resolve the earlier one."""
+    domain, detail, action = problem.item, f"{_capitalised(problem.cause)}.", _capitalised(problem.fix)
+    if problem.code != ProblemCode.CERTIFICATE_EXPIRING:
+        yield Alert(_about(Kind.CERTIFICATE, id, domain), problem.title, detail, action, LASTING_S)
+    if problem.code != ProblemCode.CERTIFICATE_MISSING:
+        title = f"the certificate of {domain} was not renewed"
+        yield Alert(_about(Kind.RENEWAL, id, domain), title, detail, action, LASTING_S)
 
 
 def _promotions(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[Alert]:

@@ -46,6 +46,8 @@ class Kind(StrEnum):
     FAILOVER = "failover"
     UNSERVED = "unserved"
     DEGRADED = "degraded"
+    CERTIFICATE = "certificate"
+    RENEWAL = "renewal"
     DAMAGED = "damaged"
     OTHER_DATA = "other-data"
     SECOND_INSTANCE = "second-instance"

@@ -1,4 +1,4 @@
-"""What a node has found wrong with the data on its host, as it tells the other members. No IO."""
+"""What a node has found wrong with the data on its host or with a certificate, as it tells the other members. No IO."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gary.identity import NodeId, Slot
-from gary.problem_codes import ProblemCode
+from gary.problem_codes import CERTIFICATE_CODES, ProblemCode
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -16,6 +16,7 @@ class DataFinding:
 
     A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
     One about writes outside the mounts has the ``name`` ``CONTAINER_ID:DIRECTORY``.
+    One about a certificate has the domain as its ``name``, and no ``slot``.
     Any other ``fix`` replaces the usual one for its code.
     """
 
@@ -29,6 +30,10 @@ class DataFinding:
     @property
     def is_about_instance(self) -> bool:
         return self.code in (ProblemCode.SECOND_INSTANCE, ProblemCode.SECOND_INSTANCE_SUSPECTED)
+
+    @property
+    def is_about_certificate(self) -> bool:
+        return self.code in CERTIFICATE_CODES
 
     @property
     def is_about_container(self) -> bool:

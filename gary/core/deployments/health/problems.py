@@ -51,7 +51,7 @@ class Problem:
     """``node`` is empty if no host is at fault. ``code`` is a ``ProblemCode``, or the name of a ``HostFault``.
 
     ``title`` says what is wrong, if there is more to say than that the application is degraded. ``item``: the
-    replica without a node, or the service that is not spread, or whose job or update has failed.
+    replica without a node, the domain, or the service that is not spread, or whose job or update has failed.
     """
 
     node: NodeId
@@ -129,6 +129,7 @@ def problems(
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
         *_of_findings(state, view, names),
+        *(_of_certificates(state, view) if state.data_findings else ()),
         *(of_memory(state, view, assignments, room_of) if state.memory_use else ()),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(problem for group in groups for problem in of_group(state, group, names)),
@@ -290,8 +291,16 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:
                 title, fix = f"{name} may be running twice on {names(each.node)}", each.fix
             case _:
-                continue  # A later version has found it.
+                continue  # It is about a certificate, or a later version has found it.
         yield Problem(each.node, each.code, each.cause, each.fix or fix, title, each.slot)
+
+
+def _of_certificates(state: State, view: ClusterView) -> Iterator[Problem]:
+    from gary.core.deployments.https.certificate_findings import current_findings
+
+    for domain, each in sorted(current_findings(state, view.alive).items()):
+        verb = "will soon fail" if each.code == ProblemCode.CERTIFICATE_EXPIRING else "fails"
+        yield Problem("", each.code, each.cause, each.fix, f"HTTPS {verb} for {domain}", domain)
 
 
 def _has_finding(state: State, promise: Promise) -> bool:

@@ -1,0 +1,135 @@
+"""When a domain's certificate is a problem, and that nothing but the certificate begins or ends that."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.cli.output.problems import other_titles
+from gary.core.commands.doctor.conditions import application_findings
+from gary.core.commands.doctor.findings import Severity
+from gary.core.deployments.https.certificate_watch import GRACE_S, INTERVAL_S, RETRY_S
+from gary.core.io.https_requests import ServedCertificate
+from gary.core.io.io_requests import IoFailure
+from gary.spec import Constraint
+from gary.spec.domains import IGNORE_CERTIFICATES, domain_labels
+from simulations.host import WALL_S
+from tests.simulations.support import cluster_of, growth, replace_with_release, settled
+from tests.simulations.test_notifications import Phone, place_of
+from tests.simulations.test_proxies import edge, on, site
+
+pytestmark = pytest.mark.long
+
+NAME, MISSING = "shop.example.com", ["certificate_missing"]
+LABELS = tuple(sorted(domain_labels([NAME, "www.example.com"], None).items()))
+
+
+class Shop:
+    """The proxy is on n0, which has ``release``, and presents ``served`` for one of the shop's two names."""
+
+    def __init__(self, served=None, count=3, release="", **settings):
+        cluster = self.cluster = cluster_of(count, 1, has_private_networks=True)
+        self.phone, self.proxy = Phone(cluster), cluster.driver.proxy_certificates
+        self.proxy.served[NAME] = served
+        if release:
+            replace_with_release(cluster, cluster.hosts[0], release)
+            cluster.run(10.0)
+        settled(cluster, edge(), cluster.hosts[1])
+        self.deploy(**settings)
+
+    def deploy(self, **settings):
+        settings = {"labels": LABELS, "constraints": (Constraint("node.hostname", False, "n0"),), **settings}
+        settled(self.cluster, site(**settings), self.cluster.live()[-1])
+
+    def ask(self, operation, app="shop"):
+        return self.cluster.answer(self.cluster.live()[-1], operation, {"app": app})
+
+    def codes(self, after_s=0.0):
+        self.cluster.run(after_s)
+        return [each["code"] for each in self.ask("status")["other_problems"] if "certificate" in each["code"]]
+
+    def alarmed(self):
+        assert self.phone.during(GRACE_S + 120.0) == [f"HTTPS fails for {NAME}"]
+        return self
+
+    def stays_alarmed(self):
+        assert [self.codes(2.0) for _ in range(45)] == [MISSING] * 45
+        assert not [each for each in self.phone.unread() if NAME in str(each.message)]
+
+
+@pytest.mark.parametrize("release", ["", "0.16.0"])
+def test_a_missing_certificate_is_reported_once_and_ends_when_it_arrives(release):
+    shop = Shop(release=release).alarmed()
+    status = shop.ask("status")
+    (line,), (finding,) = other_titles(status), application_findings([status])
+    assert (status["state"], finding.verdict) == ("whole", Severity.PROBLEM)
+    assert all(each in line for each in (NAME, "host that is down", "port 80", "gary logs edge", "gary restart edge"))
+    assert growth(shop.cluster, 120.0) == []
+    shop.proxy.served.clear()
+    assert shop.codes(RETRY_S + 2.0) == []
+    assert shop.phone.during(90.0) == [f"Resolved: HTTPS fails for {NAME}"]
+
+
+def test_a_certificate_that_arrives_in_time_causes_no_alarm_and_few_handshakes():
+    shop = Shop(replicas=1)
+    assert shop.codes(GRACE_S - 10.0) == []
+    shop.proxy.served.clear()
+    assert shop.codes(RETRY_S) == []
+    shop.proxy.handshakes = 0
+    assert (shop.phone.during(INTERVAL_S + 60.0), shop.proxy.handshakes) == ([], 2)
+
+
+def test_a_failed_renewal_is_told_and_then_the_expiry():
+    shop = Shop(ServedCertificate((NAME,), WALL_S - 86_400, WALL_S + 400))
+    assert shop.phone.during(350.0) == [f"the certificate of {NAME} was not renewed"]
+    assert shop.codes() == ["certificate_expiring"]
+    assert (shop.phone.during(400.0), shop.codes()) == ([f"HTTPS fails for {NAME}"], ["certificate_expired"])
+
+
+def test_the_problem_outlasts_restarts_of_the_agents_and_an_absent_proxy():
+    shop = Shop().alarmed()
+    for host in shop.cluster.hosts:
+        shop.cluster.restart(host)
+    shop.stays_alarmed()
+    shop.cluster.kill(shop.cluster.hosts[0])
+    shop.cluster.run(GRACE_S)
+    shop.stays_alarmed()
+    shop.proxy.served[NAME] = IoFailure("it is starting")
+    settled(shop.cluster, edge(where="n1"), shop.cluster.hosts[1])
+    shop.stays_alarmed()
+    shop.proxy.served.clear()
+    assert shop.codes(RETRY_S + 2.0) == []
+
+
+def test_the_problem_moves_with_its_service_and_ends_although_a_dead_host_has_reported_it():
+    shop = Shop(count=5, replicas=1, constraints=on("n1")).alarmed()
+    shop.deploy(replicas=1, constraints=tuple(Constraint("node.hostname", False, name) for name in ("n0", "n1")))
+    shop.stays_alarmed()
+    shop.cluster.kill(place_of(shop.cluster, "web/1"))
+    shop.stays_alarmed()
+    shop.proxy.served.clear()
+    assert shop.codes(RETRY_S + 2.0) == []
+
+
+def test_the_problem_stays_while_its_service_has_no_host():
+    shop = Shop(replicas=1, constraints=on("n1")).alarmed()
+    shop.cluster.kill(shop.cluster.hosts[1])
+    shop.stays_alarmed()
+
+
+def test_a_label_or_the_removal_of_the_proxy_ends_the_problem():
+    shop = Shop().alarmed()
+    shop.deploy(service_labels=((IGNORE_CERTIFICATES, NAME),))
+    assert shop.codes() == []
+    shop.deploy()
+    assert shop.codes(GRACE_S + RETRY_S) == MISSING
+    shop.ask("remove", "edge")
+    assert shop.codes(GRACE_S + 3 * RETRY_S) == []
+
+
+def test_a_proxy_without_tls_is_no_problem():
+    assert Shop(IoFailure("refused")).codes(2 * GRACE_S) == []
+
+
+def test_an_application_without_a_domain_makes_no_handshake():
+    shop = Shop(labels=())
+    assert (shop.codes(90.0), shop.proxy.handshakes) == ([], 0)
