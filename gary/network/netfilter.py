@@ -1,4 +1,7 @@
-"""Sends requests to the kernel over netlink, by default to netfilter, in the calling thread's network namespace."""
+"""Sends requests to the kernel over netlink, by default to netfilter, in the calling thread's network namespace.
+
+The DNS server runs this module too, so it imports little.
+"""
 
 from __future__ import annotations
 
@@ -7,21 +10,20 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
-from typing import Final
 
 # linux/netlink.h and linux/netfilter/nfnetlink.h
-NETLINK_NETFILTER: Final = 12
-REQUEST_WITH_ACK: Final = 0x05
-REQUEST_ALL: Final = 0x301
-FAMILY: Final = struct.pack("!BBH", socket.AF_INET, 0, 0)
+NETLINK_NETFILTER = 12
+REQUEST_WITH_ACK = 0x05
+REQUEST_ALL = 0x301
+FAMILY = struct.pack("!BBH", socket.AF_INET, 0, 0)
 """The header that precedes the attributes of each request and response."""
-_HEADER: Final = struct.Struct("=IHHII")
-_ERROR: Final = 2
-_DONE: Final = 3
-_KIND_MASK: Final = 0x3FFF
+_HEADER = struct.Struct("=IHHII")
+_ERROR = 2
+_DONE = 3
+_KIND_MASK = 0x3FFF
 
-_TIMEOUT_S: Final = 5.0
-_SIZE_BYTES: Final = 1 << 16
+_TIMEOUT_S = 5.0
+_SIZE_BYTES = 1 << 16
 
 
 def request(kind: int, flags: int, body: bytes, protocol: int = NETLINK_NETFILTER) -> Iterator[bytes]:

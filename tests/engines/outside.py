@@ -61,17 +61,19 @@ def udp_server(
     return _serving(in_namespace(namespace, lambda: _UdpServer(address, Handler)))
 
 
-def dns_server(
-    namespace: Path, address: str, answer: str, *, is_faulty: bool = False
-) -> contextlib.AbstractContextManager[None]:
+@contextlib.contextmanager
+def dns_server(namespace: Path, address: str, answer: str, *, is_faulty: bool = False) -> Iterator[list[str]]:
     """A DNS server for which ``intranet`` and every name in ``example`` have the address ``answer``.
 
-    A name's first label can request a delay, a large response or, from a faulty server, an error.
+    A name's first label can request a delay, a large response or, from a faulty server, an error. Yields a list that
+    receives the names of all queries, over UDP and TCP.
     """
+    asked: list[str] = []
 
     def respond(datagram: bytes) -> bytes:
         query = DNSRecord.parse(datagram)
         reply, name = query.reply(), str(query.q.qname)
+        asked.append(name)
         first = name.partition(".")[0]
         time.sleep(_DELAYS_S.get(first, 0.0))
         if not name.endswith(".example.") and name != "intranet.":
@@ -85,7 +87,16 @@ def dns_server(
             reply.add_answer(RR(name, QTYPE.A, rdata=A(answer)))
         return bytes(reply.pack())
 
-    return udp_server(namespace, (address, 53), respond)
+    class Handler(socketserver.StreamRequestHandler):
+        timeout = 10.0
+
+        def handle(self) -> None:
+            response = respond(self.rfile.read(int.from_bytes(self.rfile.read(2))))
+            self.wfile.write(len(response).to_bytes(2) + response)
+
+    place = address, 53
+    with udp_server(namespace, place, respond), _serving(in_namespace(namespace, lambda: _TcpServer(place, Handler))):
+        yield asked
 
 
 @contextlib.contextmanager

@@ -70,9 +70,18 @@ class Container:
     def lookup(self, name: str, kind: str = "A") -> list[str] | str:
         """Return the sorted DNS records of a name, or the name of the error."""
         for response in self.queries([name], kind):
-            code = response.header.rcode
-            return RCODE[code] if code else sorted(str(record.rdata) for record in response.rr)
+            return _records(response)
         return "timeout"
+
+    def lookup_over_tcp(self, name: str) -> list[str] | str:
+        query = DNSRecord.question(name)
+        response = in_namespace(self.network, lambda: query.send(*EMBEDDED_DNS, tcp=True, timeout=TIMEOUT_S))
+        return _records(DNSRecord.parse(response))
+
+
+def _records(response: DNSRecord) -> list[str] | str:
+    code = response.header.rcode
+    return RCODE[code] if code else sorted(str(record.rdata) for record in response.rr)
 
 
 @cache

@@ -1,4 +1,7 @@
-"""Forwards a query to upstream DNS servers, from the host's network namespace.
+"""Forwards a query to upstream DNS servers.
+
+A container's own servers are queried from its network namespace, and never from the host's if that fails. The host's
+servers are queried from the host, and so are loopback addresses.
 
 As in Docker's embedded DNS server, the servers are tried in order, over the client's protocol. An error, SERVFAIL or
 REFUSED leads to the next one. Docker's server is in front of this one and waits 4 s, so all attempts share that time.
@@ -7,7 +10,7 @@ REFUSED leads to the next one. Docker's server is in front of this one and waits
 from __future__ import annotations
 
 import socket
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from time import monotonic
 
 from gary.network.dns.loop import READ, Step, Wait, receive_message, send_message
@@ -21,17 +24,23 @@ _HEAD_START = 2 / 3
 """The fraction of the remaining timeout after which the next DNS server is queried too. Late responses still count."""
 
 _Exchange = Generator[Step, None, bytes]
+_OpenSocket = Callable[[int, int], socket.socket]
+"""Returns a new socket with this family and type. Raises ``OSError``."""
 
 
-def forward(query: Query, servers: Sequence[str], port: int) -> Generator[Wait, int | None, bytes | None]:
+def forward(
+    query: Query, servers: Sequence[str], port: int, in_container: _OpenSocket
+) -> Generator[Wait, int | None, bytes | None]:
     """Forward a DNS query to ``servers``, or to the host's if empty. Return the first usable response, or None."""
     untried = list(servers[:_SERVERS_MAX] or nameservers(_read_resolv_conf()))
+    open_socket = in_container if servers else socket.socket
     running: dict[int, tuple[int, _Exchange]] = {}
     deadline, next_at = monotonic() + _TIMEOUT_S, 0.0
     try:
         while (untried or running) and (now := monotonic()) < deadline:
             if untried and now >= next_at:
-                exchange, next_at = _exchange(query, untried.pop(0), port), now + (deadline - now) * _HEAD_START
+                exchange = _exchange(query, untried.pop(0), port, open_socket)
+                next_at = now + (deadline - now) * _HEAD_START
             else:
                 ready = yield {fd: event for fd, (event, _) in running.items()}, next_at if untried else deadline
                 if ready is None:
@@ -79,12 +88,20 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _exchange(query: Query, server: str, port: int) -> _Exchange:
+def _is_loopback(address: str) -> bool:
+    """Whether Linux delivers to the sender's own host. ``address`` is in the form that ``getaddrinfo`` returns."""
+    plain = address.removeprefix("::ffff:")
+    return plain.startswith("127.") or plain in ("::1", "0.0.0.0", "::")
+
+
+def _exchange(query: Query, server: str, port: int, open_socket: _OpenSocket) -> _Exchange:
     """Send the query to one upstream DNS server from a random port, and return its response. Raises ``OSError``."""
     kind = socket.SOCK_STREAM if query.is_tcp else socket.SOCK_DGRAM
     # getaddrinfo keeps the interface of a link-local address. Pass bytes, because a string would load the IDNA codec.
     family, *_, address = socket.getaddrinfo(server.encode(), port, type=kind, flags=socket.AI_NUMERICHOST)[0]
-    with socket.socket(family, kind | socket.SOCK_NONBLOCK) as upstream:
+    if _is_loopback(str(address[0])):
+        open_socket = socket.socket
+    with open_socket(family, kind | socket.SOCK_NONBLOCK) as upstream:
         upstream.connect_ex(address)  # If this fails, sending fails too.
         if query.is_tcp:
             yield from send_message(upstream, query.message)

@@ -16,8 +16,8 @@ Addresses = Mapping[str, Sequence[str]]
 """Maps DNS names to their IP addresses."""
 ClientRow = tuple[Addresses, Sequence[str], Sequence[str]]
 """The DNS settings of one container: the ``names``, ``networks`` and ``resolvers`` fields of ``Client``."""
-NetworkRow = tuple[str, str, bool, Addresses, Mapping[str, str], Mapping[str, ClientRow]]
-"""The DNS data of one ``PrivateNetwork``: its id, addresses, is_internal, names, hosts and clients fields."""
+NetworkRow = tuple[str, str, str, bool, Addresses, Mapping[str, str], Mapping[str, ClientRow]]
+"""The DNS data of one ``PrivateNetwork``: its id, bridge, addresses, is_internal, names, hosts and clients."""
 Table = tuple[str, list[NetworkRow]]
 """The DNS server's data: the search domain and the networks. It has only built-in types, so ``marshal`` can send it."""
 
@@ -29,7 +29,7 @@ _PLAIN_CLIENT: ClientRow = {}, (), ()
 
 class _Network:
     def __init__(self, row: NetworkRow) -> None:
-        self.id, addresses, self.is_internal, self.names, self.hosts, self.clients = row
+        self.id, self.bridge, addresses, self.is_internal, self.names, self.hosts, self.clients = row
         first, _, prefix = addresses.partition("/")
         self.numbers = range(_number(first), _number(first) + (1 << 32 - int(prefix)))
 
@@ -68,6 +68,11 @@ class Names:
         if all(network.is_internal for network in networks):
             return [server for server in servers if self._network_of(server) in networks] or query.response(NXDOMAIN)
         return list(servers)
+
+    def bridge_of(self, client: str) -> str:
+        """Return the bridge of the network with the address ``client``, or an empty string."""
+        network = self._network_of(client)
+        return "" if network is None else network.bridge
 
     def _ordered(self, addresses: Sequence[str], rotation: int, client: str, own_names: Addresses) -> Sequence[str]:
         """Rotate the addresses for round-robin DNS. The client's own address comes first, because it may bind to it."""

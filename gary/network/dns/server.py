@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Generator
+from functools import partial
 
+from gary.network.dns.container_sockets import ContainerSockets
 from gary.network.dns.forwarder import forward
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive_message, send_message, within
 from gary.network.dns.resolver import Names
@@ -41,6 +43,7 @@ class Server:
         self.names = names
         self._loop, self._udp, self._tcp, self._count = loop, udp, tcp, count
         self._upstream_port = upstream_port
+        self._containers = ContainerSockets()
         self._loads: dict[str, int] = {}
         self._load = 0
         self._listeners = self._read_datagrams(), self._accept_connections()
@@ -69,7 +72,7 @@ class Server:
                     self._start_limited(self._forward_datagram(*answer, client), client[0], 1)
 
     def _forward_datagram(self, query: Query, servers: list[str], client: tuple[str, int]) -> Task:
-        self._send_datagram((yield from self._forward(query, servers)), client)
+        self._send_datagram((yield from self._forward(query, servers, client[0])), client)
 
     def _send_datagram(self, response: bytes, client: tuple[str, int]) -> None:
         try:
@@ -96,7 +99,7 @@ class Server:
                 while self._is_listening:
                     message = yield from within(_IDLE_TIMEOUT_S, receive_message(connection, QUERY_SIZE_BYTES_MAX + 1))
                     answer = self._answer(message, client, is_tcp=True)
-                    response = answer if isinstance(answer, bytes) else (yield from self._forward(*answer))
+                    response = answer if isinstance(answer, bytes) else (yield from self._forward(*answer, client))
                     if not response:
                         return
                     yield from within(_IDLE_TIMEOUT_S, send_message(connection, response))
@@ -114,8 +117,9 @@ class Server:
         self._count("answered" if isinstance(answer, bytes) else "forwarded")
         return answer if isinstance(answer, bytes) else (query, answer)
 
-    def _forward(self, query: Query, servers: list[str]) -> Generator[Wait, int | None, bytes]:
-        response = yield from forward(query, servers, self._upstream_port)
+    def _forward(self, query: Query, servers: list[str], client: str) -> Generator[Wait, int | None, bytes]:
+        in_container = partial(self._containers.open, self.names.bridge_of(client), client)
+        response = yield from forward(query, servers, self._upstream_port, in_container)
         if response is None:
             self._count("failed")
         return response or query.response(SERVFAIL)

@@ -9,11 +9,11 @@ import select
 import socket
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from gary.child_processes import ServerSupervisor, connect_to
-from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork
+from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork, bridge, router_of
 from gary.network.dns.resolver import NetworkRow, Table
 from gary.network.dns.server import COUNTERS, PORT
 from gary.network.fdstore import take_stored_sockets
@@ -32,12 +32,18 @@ _SO_RCVBUFFORCE: Final = 33
 
 def table(networks: Sequence[PrivateNetwork]) -> Table:
     """Convert networks into the table of records that the DNS server process answers from."""
-    return SEARCH_DOMAIN, [_row(network) for network in networks]
+    routers = {router_of(subnet) for network in networks for subnet in network.subnets[:1]}
+    return SEARCH_DOMAIN, [_row(network, routers) for network in networks]
 
 
-def _row(network: PrivateNetwork) -> NetworkRow:
-    clients = {client.address: (dict(client.names), client.networks, client.resolvers) for client in network.clients}
-    return network.id, network.addresses, network.is_internal, dict(network.names), dict(network.hosts), clients
+def _row(network: PrivateNetwork, routers: Collection[str]) -> NetworkRow:
+    """A resolver in ``routers`` is left out. It is this server, which would forward each query to itself again."""
+    clients = {
+        client.address: (dict(client.names), client.networks, [ip for ip in client.resolvers if ip not in routers])
+        for client in network.clients
+    }
+    names, hosts = dict(network.names), dict(network.hosts)
+    return network.id, bridge(network.id), network.addresses, network.is_internal, names, hosts, clients
 
 
 class DnsSupervisor(ServerSupervisor):

@@ -83,6 +83,7 @@ class Container(Place):
 
     def __init__(self, path: Path, address: str, router: str) -> None:
         super().__init__(path, address)
+        self.name = path.name
         self._router = router
 
     def ask(self, name: str, kind: str = "A", timeout_s: float = PATIENCE_S) -> DNSRecord:
@@ -242,6 +243,11 @@ class Host:
             f"-n {name} route add default via {IPv4Network(network.subnets[0])[0]}",
         )
         return Container(self.machine.outside(Path("/run/netns", name)), own, router_of(network.subnets[0]))
+
+    def start_process(self, container: Container) -> None:
+        """Start an idle process in the container. It ends with the host."""
+        idle = "setsid --fork sleep 100000 </dev/null >/dev/null 2>&1"
+        self.machine.run(["nsenter", f"--net=/run/netns/{container.name}", "sh", "-c", idle])
 
     def ip(self, *lines: str) -> None:
         for line in lines:  # ip -batch cannot create namespaces

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import shutil
 import signal
 import socket
@@ -14,11 +15,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from dnslib import DNSRecord
+from dnslib import RCODE, DNSRecord
 
-from gary.network.base import Wanted, router_of
+from gary.network.base import Client, Wanted, router_of
 from gary.network.dns.process import PROCESS_NAME
-from gary.network.testing import SHOP, container, network
+from gary.network.testing import BLOG, SHOP, container, network
 from tests.gary.network.hosts import PATIENCE_S, REPOSITORY, Container, Host, Place, hosts
 
 DB = container(SHOP, 2)
@@ -84,6 +85,33 @@ def test_the_server_imports_nothing_that_costs_much_memory() -> None:
     program = f"import sys; sys.path.append(sys.argv[1]); {imports}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-I", "-S", "-B", "-c", program, REPOSITORY], text=True).split()
     assert not {"asyncio", "dataclasses", "json", "logging", "pathlib", "re", "typing", "gary.network.base"} & {*loaded}
+
+
+@pytest.mark.engine
+@pytest.mark.parametrize("is_internal", [False, True])
+def test_a_containers_own_server_is_queried_from_that_container_or_not_at_all(site: Site, is_internal: bool) -> None:
+    host, client, blog = site.host, site.client, network(BLOG, 1)
+    host.make_bridge(blog)
+    stranger = host.run_container(blog, container(BLOG, 1))
+    stranger.ip(f"address add {client.address}/32 dev lo")
+    neighbour = host.run_container(NETWORK, container(SHOP, 1, 1))
+    neighbour.inside(lambda: Path("/proc/sys/net/ipv4/ip_nonlocal_bind").write_text("1"))
+    for each in (stranger, neighbour):
+        host.start_process(each)
+    clients = (Client(client.address, resolvers=(neighbour.address,)),)
+    assert host.agent.apply(Wanted((replace(NETWORK, clients=clients, is_internal=is_internal), blog))) == ""
+
+    with neighbour.datagrams(53) as resolver, client.datagrams() as asker:
+
+        def is_forwarded() -> bool:
+            asker.sendto(DNSRecord.question("second.example").pack(), SERVER)
+            return bool(select.select([resolver], [], [], 0.1)[0])
+
+        assert client.ask("first.example").header.rcode == RCODE.SERVFAIL, "it has no process"
+        host.start_process(client)
+        until(is_forwarded)
+        query, (source, _) = resolver.recvfrom(512)
+        assert (DNSRecord.parse(query).q.qname, source) == ("second.example", client.address)
 
 
 @pytest.mark.engine

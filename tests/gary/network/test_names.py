@@ -10,7 +10,7 @@ from dnslib import EDNS0, QTYPE, RCODE, DNSError, DNSHeader, DNSRecord
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.network.base import SEARCH_DOMAIN, Client
+from gary.network.base import SEARCH_DOMAIN, Client, router_of
 from gary.network.dns.forwarder import nameservers
 from gary.network.dns.resolver import Names
 from gary.network.dns.supervisor import table
@@ -131,6 +131,13 @@ def test_external_names_are_forwarded(name: str) -> None:
 def test_a_client_that_is_also_in_a_non_internal_network_uses_its_own_resolvers() -> None:
     assert decide(DNSRecord.question("example.com"), BOTH) == ["192.0.2.53"]
     assert decide(DNSRecord.question("example.com"), CLIENT) == []
+
+
+def test_the_server_does_not_forward_to_itself() -> None:
+    shop = network(SHOP, 1)
+    client = Client(CLIENT, resolvers=(router_of(shop.subnets[0]), "192.0.2.53"))
+    query = Query(bytes(DNSRecord.question("example.com").pack()), is_tcp=False)
+    assert Names(table([replace(shop, clients=(client,))])).answer(query, CLIENT) == ["192.0.2.53"]
 
 
 def test_an_internal_network_forwards_only_to_servers_within_it() -> None:
