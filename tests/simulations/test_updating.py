@@ -244,6 +244,15 @@ def test_a_global_service_respects_its_constraints(seed: int) -> None:
     assert per_host(cluster) == {"n0": 1, "n3": 1}
 
 
+def test_a_large_cluster_accepts_a_global_service_only_with_constraints() -> None:
+    cluster = Cluster(129, 1)
+    cluster.form()
+    first = cluster.hosts[0]
+    assert "to 129 nodes" in str(cluster.deploy(first, app(1, mode=Mode.GLOBAL)).error)
+    settled(cluster, app(1, mode=Mode.GLOBAL, constraints=(Constraint("node.hostname", True, first.name),)))
+    assert per_host(cluster) == {first.name: 1}
+
+
 @seeds
 def test_new_constraints_do_not_move_running_replicas(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))

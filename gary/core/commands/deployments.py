@@ -17,6 +17,7 @@ from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
+from gary.core.commands.deploy.global_limit import check_global_limit
 from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.earlier_specs import (
     refusing_bad_specs,
@@ -59,7 +60,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, Slot, next_clock, service_of
 from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
-from gary.spec import Mode, Spec, SpecError
+from gary.spec import Spec, SpecError
 from gary.spec.drills import drill_of
 from gary.spec.external import PREFIX
 from gary.spec.hostnames import stated_hostnames, without_hostnames
@@ -70,7 +71,6 @@ if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
 
 DURABLE_WAIT_S = 20.0
-MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
 """Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
 MARK_SIZE_BYTES = 6
@@ -91,6 +91,8 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         await check_addresses(here, id, spec)
     deployment = still_to_deploy(here, spec.name, granted)
     restored_specs.check_backup_secret(spec, command)
+    rooms = [room for node in here.cluster.alive if (room := here.cluster.room(node))]
+    size_warnings = check_global_limit(None if deployment is None else deployment.state.spec, spec, rooms)
     take_over = None
     if is_restore:  # Its mounts were planned when it was first deployed.
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
@@ -113,6 +115,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         await store(replace(command, arguments={**command.arguments, "dry_run": True}))  # A refusal changes nothing.
         await export_chosen(here, spec.name, seeding)
     spec, answer = await store(command)
+    answer["warnings"] += size_warnings
     if command.has_flag("take_over"):
         answer = {**answer, "take_over": take_over and take_over.to_json()}
     if answer["created"] and spec.backup is not None and not is_restore:
@@ -145,12 +148,6 @@ async def _deploy_to_drill(here: CommandedNode, command: Command, deployment: De
 
 def _spec(here: CommandedNode, command: Command, deployment: Deployment | None = None) -> Spec:
     spec = parse_spec(command, deployment)
-    nodes = len(here.cluster.alive)
-    if any(service.mode is Mode.GLOBAL for service in spec.services) and nodes > MEMBERS_MAX:
-        message = f"cannot deploy a global service to {nodes} nodes: a deployment can span at most {MEMBERS_MAX}"
-        raise CommandError(
-            ErrorCode.REFUSED, message, "use a replicated service, or constraints that match fewer nodes"
-        )
     for network in spec.networks:
         if network.external_name and not network.key and not command.has_flag("dry_run"):
             message = f"invalid spec: missing the key of the shared network {network.external_name!r}"
