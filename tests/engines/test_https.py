@@ -59,9 +59,11 @@ def test_every_host_serves_the_domains_also_with_late_dns_and_after_the_proxys_h
         dns("add-a", addresses=[address(client.number)])
         hosts.deploy(three[0], site("blog", "blog.example.com"))
         hosts.eventually(lambda: "Unable to obtain" in gary("logs", "edge").output, PATIENCE_S, "a request has failed")
+        three[0].agent.gary("drain", three[1].name)  # Pebble knows only this host.
         dns("clear-a")
         hosts.eventually(lambda: page(three[0], "blog.example.com") == "blog", PATIENCE_S, "it is retried")
         assert acme.log.read_text().count("accounts in memory") == 1
+        three[0].agent.gary("undrain", three[1].name)
 
         saved_at = time.monotonic() + 2.0
 

@@ -109,7 +109,10 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         traefik |= {"image": "nginx", "stop_signal": "TERM"}  # That image has a C library.
         traefik["environment"] = {"LEGO_CA_CERTIFICATES": "/pebble.pem"}
         traefik["volumes"] += [f"{tools / 'traefik'}:/usr/local/bin/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
-        traefik["command"] += [f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"]
+        traefik["command"] += [
+            f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}",
+            "--accesslog.addinternals",
+        ]
         engines.deploy(hosts[0], edge)
         sites = Sites(engines, hosts, client, acme)
         sites.deploy("blog", "blog")
@@ -192,7 +195,8 @@ def test_the_proxy_cannot_write_or_read_anything_else_through_its_socket(sites: 
         command = f"docker -H unix://{path} {' '.join(words)} 2>&1 || true"
         return host.machine.run(["sh", "-c", command])
 
-    names = ["blog-web-1", "blog-web-2", "cart-web-1", "cart-web-2", "edge-traefik-1", "shop-web-1", "shop-web-2"]
+    names = ["blog-web-1", "blog-web-2", "cart-web-1", "cart-web-2", "edge-forwarder-1", "edge-traefik-1"]
+    names += ["shop-web-1", "shop-web-2"]
     assert docker("ps", "--format={{.Names}}").split() == names
     assert "SAYS" not in docker("inspect", *names)
     assert "read-only" in docker("kill", "shop-web-1")
@@ -341,6 +345,13 @@ def test_a_session_moves_to_another_replica_when_its_host_dies_and_the_others_st
         sites.seconds_until(has_moved, "the session has another replica")
     lost.boot()
     sites.seconds_until(lambda: sites.cluster.sees(lost, sites.hosts), "the host is back")
+
+
+def test_the_sites_hosts_see_the_certificate_that_the_proxy_presents(sites):
+    def is_seen():
+        return "shop.example.com has a certificate" in sites.live[0].agent.run("events", "shop").output
+
+    sites.seconds_until(is_seen, "the certificate is checked")
 
 
 def test_the_sites_return_at_the_same_address_with_the_same_certificates_after_the_proxys_host_dies(

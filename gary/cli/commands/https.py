@@ -20,7 +20,6 @@ from gary.host_and_port import split_address
 
 _FORWARDERS_IN_LARGE_CLUSTER = 64
 """A global service cannot have more than twice as many hosts."""
-_ON_EVERY_HOST = 'deploy:\n      mode: global\n      labels: {gary.ignore-drain: "true"}'
 
 
 @subcommand("gary https", "gary https --address 192.168.1.50", "gary https --print > edge.yaml")
@@ -54,19 +53,16 @@ def https(
         address = None if address is None else checked_address(str(ip_address(address)))
     except ValueError as error:
         raise BadInput(f"invalid --address: {error}", hint="for a DNS name or a claim command, use --print") from error
-    placement = _ON_EVERY_HOST if address is None else f"x-gary:\n      address: {json.dumps(address)}"
     if prints and as_json:
-        print_json({"compose_file": _compose_file(placement)})
+        print_json({"compose_file": _compose_file(address)})
         return
     if prints:
-        print_document(_compose_file(placement))
+        print_document(_compose_file(address))
         return
     agent = client(context)
     nodes = [row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive"]
-    if address is None and len(nodes) > 2 * _FORWARDERS_IN_LARGE_CLUSTER:
-        placement = f"deploy:\n      replicas: {_FORWARDERS_IN_LARGE_CLUSTER}"
     with tempfile.TemporaryDirectory() as directory:
-        (file := Path(directory, "edge.yaml")).write_text(_compose_file(placement))
+        (file := Path(directory, "edge.yaml")).write_text(_compose_file(address, len(nodes)))
         deploy.deploy.run(context, file, dry_run=dry_run, as_json=as_json)
     if as_json:
         return
@@ -76,7 +72,13 @@ def https(
     _print_records(nodes, address)
 
 
-def _compose_file(placement: str) -> str:
+def _compose_file(address: str | None, nodes: int = 1) -> str:
+    if address is not None:
+        placement = f"x-gary:\n      address: {json.dumps(address)}"
+    elif nodes > 2 * _FORWARDERS_IN_LARGE_CLUSTER:
+        placement = f"deploy:\n      replicas: {_FORWARDERS_IN_LARGE_CLUSTER}"
+    else:
+        placement = 'deploy:\n      mode: global\n      labels: {gary.ignore-drain: "true"}'
     return files("gary.cli").joinpath("https.yaml").read_text().replace("PLACEMENT", placement)
 
 
