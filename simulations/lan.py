@@ -31,6 +31,7 @@ class Lan:
     - ``neighbours``: the client's cache. Only an announcement replaces an entry, as in a router that never asks again.
     - ``client_address``: decides the client's side of a partition. By default it is on the first side.
     - ``is_never_cut``: partitions separate only the agents, as a firewall does, and ARP still passes.
+    - ``clients``: the list of connections that each host reports. ``probed``: the lists that each host has probed.
     """
 
     def __init__(self, clock: Clock, network: Network, hosts: Sequence[Host], counters: defaultdict[str, int]) -> None:
@@ -38,6 +39,8 @@ class Lan:
         self.neighbours: dict[str, Host] = {}
         self.client_address = "client"
         self.is_never_cut = False
+        self.clients: dict[str, bytes] = {}
+        self.probed: set[tuple[str, bytes]] = set()
         self._clock = clock
         self._network = network
         self._hosts = hosts
@@ -85,10 +88,12 @@ class Lan:
         announces = request.announces and not (request.defers and self._rival(host, address))
         if request.is_on_lan and (is_new or announces) and self._passes(host.address, self.client_address):
             self.neighbours[address] = host
+        self.probed.update((host.name, each) for each in request.former_clients)
+        clients = self.clients.get(host.name, b"") if request.lists_clients else None
         if is_new or not request.is_on_lan:
-            done(HoldResult(True))
+            done(HoldResult(True, "", clients))
         else:
-            self._after(host, PROBE_S, lambda: done(HoldResult(True, self._rival(host, address))))
+            self._after(host, PROBE_S, lambda: done(HoldResult(True, self._rival(host, address), clients)))
 
     def _check(self, host: Host, request: CheckAddress, done: Done) -> None:
         rival = request.is_on_lan and _is_in_subnet(host, request.address) and self._rival(host, request.address)

@@ -10,6 +10,7 @@ from gary.core.deployments.scheduling.suitability import TOO_OLD
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
+    AddressClients,
     Behind,
     CallForVolunteers,
     Cancel,
@@ -107,6 +108,8 @@ class Inbox:
             case GroupReports(reports):
                 for report in reports:
                     here.replicator.received(sender, report)
+            case AddressClients():
+                here.addresses.received(sender, message)
             case TooOld(id, format):
                 here.report_unsupported_format(id, format)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):

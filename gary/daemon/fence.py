@@ -24,7 +24,7 @@ from typing import Final, TypeVar, assert_never
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.daemon.fence_renewals import Ruleset, new_lease, new_timer
 from gary.network.base import NetworkFailed, Taken, network_at
-from gary.network.devices import taken
+from gary.network.devices import mac_address, taken
 from gary.network.firewall_tables import generation
 from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, LINKS, subscribe
 from gary.network.netfilter import drain
@@ -67,10 +67,13 @@ table bridge {table} {{
     set other_ports {{ type ifname; {other_ports} }}
     chain fenced {{ jump lease; drop; }}
     chain sent {{
+        # The router resets local clients in the name of a replaced container. No container has such a port.
+        iifname "r*" ether saddr & ff:ff:ff:ff:00:00 == {routers} tcp flags & (syn | rst) != 0 accept
         ip saddr @addresses iifname != @other_ports goto fenced
         meta protocol ip6 iifname @own_ports goto fenced
     }}
     chain received {{
+        oifname "r*" ether daddr & ff:ff:ff:ff:00:00 == {routers} meta l4proto tcp accept
         ip daddr @addresses oifname != @other_ports goto fenced
     }}
 }}
@@ -302,6 +305,7 @@ def _filter(table: str, addresses: Sequence[IPv4Address], devices: _Devices) -> 
     own, ports = _networks_of(addresses, devices.routes), devices.ports
     return _FILTER.format(
         table=table,
+        routers=mac_address(0),
         addresses=_elements(str(address) for address in addresses),
         own_ports=_elements(port for port, network in ports.items() if network in own),
         other_ports=_elements(port for port, network in ports.items() if not network),

@@ -7,9 +7,11 @@ import logging
 import os
 import socket
 import sys
+import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from functools import wraps
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -19,6 +21,7 @@ from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult,
 from gary.core.io.io_requests import IoFailure
 from gary.daemon.io_failures import fails_with
 from gary.network import neighbours
+from gary.network.address_clients import list_clients, probe_clients
 from gary.network.base import NetworkFailed
 from gary.network.conntrack import delete_early_flows
 from gary.network.host_addresses import HostAddress, Ip, Link, add_floating, host_addresses, links, remove_floating
@@ -54,9 +57,18 @@ def _describe(error: Exception) -> str:
 
 
 @_in_thread
-def release(request: ReleaseAddress) -> None:
+def release(request: ReleaseAddress) -> bytes | None:
     for each in _floating(ip_address(request.address), host_addresses()):
         remove_floating(each)
+    return _clients(ip_address(request.address))
+
+
+def _clients(ip: Ip) -> bytes | None:
+    try:
+        return list_clients(ip)
+    except OSError as error:
+        _log.warning("cannot list the connections to %s, so a move will not reset idle ones: %s", ip, error)
+        return None
 
 
 def _floating(ip: Ip, present: list[HostAddress]) -> list[HostAddress]:
@@ -65,6 +77,19 @@ def _floating(ip: Ip, present: list[HostAddress]) -> list[HostAddress]:
 
 @_in_thread
 def hold(request: HoldAddress) -> HoldResult:
+    ip, result = ip_address(request.address), _hold(request)
+    for clients in request.former_clients if result.is_held and not result.rival else ():
+        try:
+            probe_clients(ip, clients)
+        except OSError as error:
+            _log.warning("cannot reset the connections to the former holder of %s: %s", ip, error)
+    if not request.lists_clients:
+        return result
+    began_s = time.thread_time()
+    return replace(result, clients=_clients(ip), listing_s=time.thread_time() - began_s)
+
+
+def _hold(request: HoldAddress) -> HoldResult:
     ip, present = ip_address(request.address), host_addresses()
     if not request.is_on_lan:
         # A provider's guide may have told the operator to configure the address on every host.

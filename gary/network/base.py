@@ -13,6 +13,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from importlib.metadata import entry_points
 from ipaddress import IPv4Network
 from typing import Final, Protocol, runtime_checkable
@@ -81,6 +82,7 @@ class Peer:
     - ``endpoint``: the peer's ``address:port``.
     - ``subnets``: the subnets of its containers in all networks, such as ``10.130.16.16/28``.
     - ``is_lost``: the host is known to be down or cut off, not only its agent. Open connections to it are reset.
+    - ``is_awaited``: it is lost, but may be back soon. A driver should refuse only new connections to it.
 
     Only a ``ProbingNetwork`` needs the other fields. Its peers may also relay other hosts' subnets, or have no subnets.
 
@@ -96,6 +98,7 @@ class Peer:
     probe_address: str = ""
     is_probed: bool = False
     mtus: tuple[tuple[str, int], ...] = ()
+    is_awaited: bool = False
 
     @property
     def routed(self) -> tuple[str, ...]:
@@ -141,6 +144,17 @@ class Ingress:
     replicas: tuple[str, ...]
 
 
+class Standing(StrEnum):
+    """What a driver should do with a container's open connections. Without a standing, they last while it answers."""
+
+    HEALTHY = "healthy"
+    """Keep them. A container that has just become healthy may have restarted, and lost them without closing them."""
+    EXPECTED = "expected"
+    """Keep them, even if the container does not answer. It is not healthy, but has no healthy replacement either."""
+    REPLACED = "replaced"
+    """Reset those of its clients, even if the container answers."""
+
+
 @dataclass(frozen=True, slots=True)
 class PrivateNetwork:
     """The desired state of one application network on this host.
@@ -155,6 +169,7 @@ class PrivateNetwork:
     - ``ingress``: the host ports that are forwarded into this network.
     - ``hosts``: each container's address and canonical name, for reverse DNS. That name is also in ``names``.
     - ``is_isolated``: an internal network whose containers cannot connect to their host either.
+    - ``containers``: the addresses of the containers on all hosts that have a ``Standing``.
     """
 
     id: str
@@ -167,6 +182,7 @@ class PrivateNetwork:
     ingress: tuple[Ingress, ...] = ()
     hosts: tuple[tuple[str, str], ...] = ()
     is_isolated: bool = False
+    containers: tuple[tuple[str, Standing], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

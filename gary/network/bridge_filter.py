@@ -2,6 +2,7 @@
 
 Docker before 28 relies on the host's ``FORWARD`` policy for this, and sets that policy only if IP forwarding was off.
 An engine's internal network still reaches the host, so an isolated one has further rules.
+The same table resets the connections to published ports that ``connection_watch`` has marked.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from gary.network.conntrack import ENDED_RULES
 from gary.network.firewall_tables import FirewallTables
 from gary.network.system_tools import table_removal
 
@@ -20,6 +22,8 @@ table ip {table} {{
         ct status dnat accept
         {drops}
     }}
+    chain ended_passing {{ type filter hook forward priority filter - 1; policy accept; {ended}; }}
+    chain ended_own {{ type filter hook output priority filter - 1; policy accept; {ended}; }}
 }}
 """
 _ISOLATION: Final = """\
@@ -45,7 +49,7 @@ async def guard(host: FirewallTables, namespace: str, bridges: Collection[str], 
     """
     drops = "; ".join(f'oifname "{name}" iifname != "{name}" drop' for name in sorted(bridges))
     table = f"{namespace}-guard"
-    rules = _RULES.format(table=table, drops=drops) if bridges else ""
+    rules = _RULES.format(table=table, drops=drops, ended=ENDED_RULES) if bridges else ""
     if isolated:
         to_host = "; ".join(f'iifname "{name}" drop' for name in sorted(isolated))
         to_others = "; ".join(f'iifname "{name}" oifname != "{name}" drop' for name in sorted(isolated))

@@ -96,7 +96,7 @@ def _addresses(network: PrivateNetwork) -> Iterator[str]:
         yield from port.replicas
     for client in network.clients:
         yield client.address
-    for address, _ in network.hosts:
+    for address, _ in (*network.hosts, *network.containers):
         yield address
 
 

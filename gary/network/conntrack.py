@@ -1,24 +1,25 @@
-"""Deletes stale conntrack entries, and resets TCP connections to hosts that are down.
+"""Lists, marks and deletes the conntrack entries of the calling thread's network namespace.
 
 The kernel sends a UDP client to the same replica for as long as the client keeps sending, so the entries of a removed
-replica must be deleted. A TCP client that waits for a response never learns that the remote host is down, so its
-connection must be reset; see ``end_connections``.
+replica must be deleted.
 """
 
 from __future__ import annotations
 
 import errno
+import re
 import socket
-import struct
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, ip_address
 from typing import Final
 
+from gary.network.host_addresses import Ip
 from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attribute, attributes, request
 
 # linux/netlink.h and linux/netfilter/nfnetlink_conntrack.h
+_UPDATE: Final = 0x0100
 _GET: Final = 0x0101
 _DELETE: Final = 0x0102
 _STATUS: Final = 3
@@ -28,6 +29,17 @@ _MARK_MASK: Final = 21
 _ORIGINAL: Final = 1
 _REPLY: Final = 2
 _NESTED: Final = 0x8000
+_OPEN: Final = re.compile(b"|".join(re.escape(attribute(1, bytes([state]))) for state in (3, 4, 5)))
+"""Matches the TCP states ESTABLISHED, FIN_WAIT and CLOSE_WAIT."""
+
+_RESET_CLIENT, _RESET_SERVER = 0x67000000, 0x67000001
+"""No private address has one of these numbers, so no replica has such a mark."""
+ENDED_RULES: Final = "; ".join(
+    f"ct mark {mark} tcp flags & (syn | ack) == syn ct mark set 0; "
+    f"ct mark {mark} ct direction {direction} tcp flags & (syn | rst) == 0 reject with tcp reset"
+    for mark, direction in ((_RESET_CLIENT, "original"), (_RESET_SERVER, "reply"))
+)
+"""The nftables rules for ``mark_ended``. A new connection from the same port can inherit the entry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,15 +50,32 @@ class Direction:
     """
 
     protocol: int
-    source: IPv4Address
+    source: Ip
     source_port: int
-    target: IPv4Address
+    target: Ip
     target_port: int
 
     @property
     def reverse(self) -> Direction:
         """The same addresses and ports with source and target swapped, as the sender expects them in a reply."""
         return Direction(self.protocol, self.target, self.target_port, self.source, self.source_port)
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """A tracked TCP connection. ``key`` identifies its entry."""
+
+    original: Direction
+    reply: Direction
+    key: bytes
+
+    @property
+    def client(self) -> Ip:
+        return self.original.source
+
+    @property
+    def server(self) -> Ip:
+        return self.reply.source
 
 
 def delete_flows(marks: Iterable[int]) -> None:
@@ -101,28 +130,29 @@ def _is_local(direction: Direction) -> bool:
     return True
 
 
-def end_connections(gone: Sequence[IPv4Network]) -> None:
-    """Reset the TCP connections through the router whose remote address is in ``gone``.
+def open_connections(among: Collection[Ip] | None, family: int = socket.AF_INET) -> list[Connection]:
+    """List the TCP connections with an address in ``among``, or all for None. Raises ``OSError``.
 
-    Send the local socket a SYN from the remote address. The router's firewall rejects the socket's challenge ACK (RFC
-    5961) with a reset, which closes the connection. Raises ``OSError``.
+    The result may include others, because a search in the raw entries is much faster than parsing them.
     """
-    waiting = [
-        side.reverse
-        for flow in _flows()
-        for side, other in (flow, reversed(flow))
-        if side.protocol == socket.IPPROTO_TCP and any(other.source in subnet for subnet in gone)
-    ]
-    with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
-        for direction in waiting:
-            raw.sendto(syn_packet(direction), (str(direction.target), 0))
+    if among is not None and not among:
+        return []
+    wanted = re.compile(b"|".join(re.escape(address.packed) for address in among or ()))
+    flows = request(_GET, REQUEST_ALL, bytes([family]) + FAMILY[1:])
+    entries = (attributes(flow[len(FAMILY) :]) for flow in flows if _OPEN.search(flow) and wanted.search(flow))
+    found = (Connection(_direction(each[_ORIGINAL]), _direction(each[_REPLY]), each[_ORIGINAL]) for each in entries)
+    return [each for each in found if each.original.protocol == socket.IPPROTO_TCP]
 
 
-def _flows() -> Iterator[tuple[Direction, Direction]]:
-    """Yield the original and the reply direction of every IPv4 conntrack entry."""
-    for flow in request(_GET, REQUEST_ALL, FAMILY):
-        parts = attributes(flow[len(FAMILY) :])
-        yield _direction(parts[_ORIGINAL]), _direction(parts[_REPLY])
+def mark_ended(connection: Connection, *, for_client: bool) -> None:
+    """Make ``ENDED_RULES`` answer each further packet from one end of an IPv4 connection with a reset.
+
+    A reset of the other end would close the entry, perhaps before this end can be reached. Raises ``OSError``.
+    """
+    mark = _RESET_CLIENT if for_client else _RESET_SERVER
+    body = FAMILY + attribute(_ORIGINAL | _NESTED, connection.key) + attribute(_MARK, mark.to_bytes(4))
+    with suppress(FileNotFoundError):  # The entry has just expired.
+        list(request(_UPDATE, REQUEST_WITH_ACK, body))
 
 
 def _direction(data: bytes) -> Direction:
@@ -130,20 +160,8 @@ def _direction(data: bytes) -> Direction:
     addresses, protocol = attributes(parts[1]), attributes(parts[2])
     return Direction(
         protocol=protocol[1][0],
-        source=IPv4Address(addresses[1]),
+        source=ip_address(addresses.get(1) or addresses[3]),
         source_port=int.from_bytes(protocol.get(2, b""), "big"),
-        target=IPv4Address(addresses[2]),
+        target=ip_address(addresses.get(2) or addresses[4]),
         target_port=int.from_bytes(protocol.get(3, b""), "big"),
     )
-
-
-def syn_packet(direction: Direction) -> bytes:
-    """Build a TCP SYN packet. A socket that is already connected responds with a challenge ACK (RFC 5961)."""
-    addresses = direction.source.packed + direction.target.packed
-    ports = struct.pack("!HH", direction.source_port, direction.target_port)
-    rest = struct.pack("!IIBBHHH", 0, 0, 5 << 4, 0x02, 1024, 0, 0)
-    checksummed = addresses + struct.pack("!HH", socket.IPPROTO_TCP, len(ports + rest)) + ports + rest
-    total = sum(struct.unpack(f"!{len(checksummed) // 2}H", checksummed))
-    checksum = ~(total + (total >> 16)) & 0xFFFF
-    header = struct.pack("!BBHHHBBH", 0x45, 0, 40, 0, 0, 64, socket.IPPROTO_TCP, 0)  # the kernel adds its checksum
-    return header + addresses + ports + rest[:-4] + struct.pack("!HH", checksum, 0)

@@ -15,7 +15,6 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +22,8 @@ from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Ta
 from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
 from gary.network.checks import checked
-from gary.network.conntrack import delete_flows, end_connections
+from gary.network.connection_watch import ConnectionWatch
+from gary.network.conntrack import delete_flows
 from gary.network.damage_watch import DamageWatch
 from gary.network.devices import (
     HOST_VETH,
@@ -103,6 +103,7 @@ class LinuxNetwork:
         self._ingress = HostIngress(settings)
         self._dns = DnsSupervisor(self._namespace)
         self._paths = PathWatch(self._namespace, settings.mtu)
+        self._connections = ConnectionWatch(self._namespace)
         self._damage = DamageWatch(settings, self._namespace)
         self._is_set_up = False
         """Whether ``apply`` has set up ``_plan``, which may then be repaired."""
@@ -113,8 +114,6 @@ class LinuxNetwork:
         self._marks: frozenset[int] | None = None
         """The conntrack marks of the replicas in the router's firewall. None until an earlier agent's marks are read.
         """
-        self._lost: frozenset[str] = frozenset()
-        """The subnets of hosts that are down and whose open connections have already been reset."""
         self._plan = _plan(Wanted(), settings)
         self._done: dict[str, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
@@ -225,6 +224,8 @@ class LinuxNetwork:
                         self._done.clear()
                         await self._set_up()
             before, silent = silent, self._paths.silent
+            if before - silent and self._is_set_up:
+                self._connections.follow(self._plan.valid, silent)
             if silent - before:
                 async with self._lock:
                     if self._is_set_up:
@@ -250,6 +251,7 @@ class LinuxNetwork:
     async def close(self) -> None:
         self._damage.close()
         self._tunnel.process.close()
+        self._connections.close()
         self._paths.close()
         self._bridges.close()
         self._ingress.close()
@@ -302,6 +304,7 @@ class LinuxNetwork:
             connect(), run("detour", partial(self._detour.load, plan.detour), (plan.detour, self._detour.failures))
         )
         await run("ingress", partial(self._ingress.publish, valid.networks), (ports, self._quiet_repairs))
+        self._connections.follow(valid, self._paths.silent)
         if failures:
             self._done.clear()
         self._note_outcome("; ".join(str(each) for each in failures if not isinstance(each, PortsTaken)))
@@ -329,10 +332,6 @@ class LinuxNetwork:
         if gone := self._marks - now:
             await self._namespace.inside(lambda: delete_flows(gone))
         self._marks = now
-        lost = frozenset(subnet for peer in wanted.peers if peer.is_lost for subnet in peer.subnets)
-        if new := lost - self._lost:
-            await self._namespace.inside(lambda: end_connections([IPv4Network(subnet) for subnet in new]))
-        self._lost = lost
 
     async def _set_devices(self) -> None:
         wanted = self._plan.valid
@@ -390,6 +389,7 @@ class LinuxNetwork:
         self._note_outcome("")
         self._damage.close()
         self._bridges.close()
+        self._connections.close()
         await self._paths.probe(Wanted())
         await self._dns.stop()
         await self._ingress.take_down()

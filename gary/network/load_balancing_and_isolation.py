@@ -12,6 +12,7 @@ from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
+from gary.network.conntrack import ENDED_RULES
 from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source, router_veth
 
 DNS_PORT: Final = 53
@@ -33,9 +34,9 @@ table ip gary {{
         {arriving}
     }}
     chain sending {{
-        # What ``end_connections`` sends begins no flow: that would get another port, since its own is in use.
+        # A packet of ``tcp_probes`` begins no flow: that would get another port, since its own is in use.
         type filter hook output priority raw; policy accept;
-        tcp flags & (syn | ack) == syn notrack
+        tcp flags & syn == syn tcp sequence 0 notrack
     }}
     chain passing {{
         type filter hook forward priority filter; policy drop;
@@ -54,6 +55,7 @@ table ip gary {{
         iifname {host} meta l4proto tcp reject with tcp reset
         iifname {host} reject
         meta l4proto {{ tcp, udp }} th dport {port} accept
+        ct state new tcp flags & (syn | ack) == ack reject with tcp reset
         icmp type echo-request accept
     }}
 }}
@@ -149,7 +151,7 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     """Return the forwarding rules, which allow traffic within one network and from the host's published ports.
 
     Traffic to a host that is down, to an unassigned address or to a virtual IP without replicas (``idle``) is rejected
-    immediately.
+    immediately. Only the open TCP connections to a host that is awaited are not.
     """
     if not wanted.networks:
         return []
@@ -159,6 +161,8 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     assigned += [subnet for peer in wanted.peers for subnet in peer.subnets]
     gone = _set(_merged([*lost, *idle]))
     refusals = [f"ip daddr {gone} reject with tcp reset", f"ip daddr {gone} reject"] if lost or idle else []
+    if awaited := [subnet for peer in wanted.peers if peer.is_awaited for subnet in peer.subnets]:
+        refusals.insert(0, f"ip daddr {_set(_merged(awaited))} tcp flags & (syn | ack) != syn accept")
     unassigned = f"ip daddr != {_set(_merged(assigned))} reject with icmp type host-unreachable"
     replies = f"oifname {HOST_VETH} ct state established,related accept"
     cross_network = f"iifname != {HOST_VETH} ip saddr . ip daddr != {pairs} drop"
@@ -171,7 +175,7 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
         f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "
         f"ip saddr . ip daddr {_local_pairs(wanted.networks)} drop"
     )
-    return [*unmarking, *clamping, replies, cross_network, *refusals, unassigned, waiting, "accept"]
+    return [ENDED_RULES, *unmarking, *clamping, replies, cross_network, *refusals, unassigned, waiting, "accept"]
 
 
 def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:

@@ -11,7 +11,7 @@ import logging
 import os
 import socket
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from ipaddress import IPv4Network
 from typing import Final
@@ -79,6 +79,13 @@ class Pinger:
             sizes = (*[self._mtu] * _FULL_SIZE_COPIES, *self._sizes[1:])
             pings = [(address, size) for size in sizes for address in changed if size > largest[address]]
         return largest
+
+    async def answering(self, addresses: Iterable[str], wait_s: float) -> set[str]:
+        """Ping each address once, and return those that have answered after ``wait_s``."""
+        for address in addresses:
+            self._send(address, self._mtu)
+        await asyncio.sleep(wait_s)
+        return {address for address, _ in self._replies()}
 
     def _send(self, address: str, size_bytes: int) -> None:
         try:

@@ -24,6 +24,7 @@ from gary.core.io.effects import Effect
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
+    AddressClients,
     Behind,
     CallForVolunteers,
     ContactAnswer,
@@ -119,6 +120,7 @@ def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
         Gone(id, ("f" * 32,)),
         Dismissed(id, 2**40, 2**40),
         Acquaintance(id, (b"p" * 16,), asks=True),
+        AddressClients(id, "192.0.2.1", 1, bytes(8)),
         ContactAnswer(1, cluster.hosts[1].node, 0.0, True),
     ]
 

@@ -27,6 +27,7 @@ from gary.core.deployments.networks.address_holds import PROBLEM_LENGTH_MAX, Add
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.floating.claim_command import ClaimCommand
+from gary.core.floating.clients import Clients
 from gary.core.io.address_requests import HoldAddress, HoldResult, ReleaseAddress
 from gary.core.moves.node_interface import MovingNode
 from gary.core.trust.hold import REJECTION_S
@@ -72,6 +73,7 @@ class Holder:
         self._address = address
         self._is_taken = is_taken
         self._wake = wake
+        self.clients = Clients(here, id, address)
         self._hold = AddressHold(here.node, address)
         """This node's entry in the document. While the deployment is ending here, changes are kept only in memory."""
         self._is_on_host = False
@@ -120,6 +122,8 @@ class Holder:
             self._release()
             return
         state, view = deployment.state, deployment.view()
+        if holder := live_holder(state, view, self._address):
+            self.clients.return_to(holder.node)
         if majority_margin(state, view) < 0:
             self._majority_since = None
         elif self._majority_since is None:
@@ -299,11 +303,16 @@ class Holder:
         self._is_busy = True
         if request.announces:
             self._announced_at = self._node.clock.now
+        if self._hold.state is HoldState.HELD:
+            former = self.clients.to_probe(is_announcing=self._node.clock.now < self._announce_until)
+            request = replace(request, lists_clients=self.clients.is_listing_due, former_clients=former)
         self._node.questions.ask(request, partial(self._answered, request, is_awaited), self._failed)
 
     def _answered(self, request: HoldAddress, is_awaited: bool, result: HoldResult) -> None:
         now, in_use = self._node.clock.now, f"another machine uses it (MAC address {result.rival})"
         self._is_busy, self._is_on_host = False, result.is_held
+        if result.clients is not None:
+            self.clients.tell(result.clients, result.listing_s)
         if not result.is_held:
             # The first refusal may be due to a member that has just taken the address, and whose entry is on its way.
             is_problem, self._rival_since = self._rival_since is not None and not is_awaited, now
@@ -332,17 +341,21 @@ class Holder:
         self._command.stop()
         if self._is_on_host:
             self._is_busy, self._is_on_host = True, False
-            self._node.questions.ask(ReleaseAddress(self._address), self._released, self._released)
+            self._node.questions.ask(ReleaseAddress(self._address), self._released, self._release_failed)
         if self._command.is_running and not problem:
             self._is_due(self._node.clock.now + RETRY_S)
         else:
             self._record(state=HoldState.RELEASED, problem=problem)
 
-    def _released(self, failure: str | None) -> None:
+    def _released(self, clients: bytes | None) -> None:
         self._is_busy = False
-        if failure:
-            self._node.events.tell("address", f"cannot remove a floating address, which will expire: {failure}")
+        if clients:
+            self.clients.released(clients)
         self._wake()
+
+    def _release_failed(self, failure: str) -> None:
+        self._node.events.tell("address", f"cannot remove a floating address, which will expire: {failure}")
+        self._released(None)
 
     def _record(self, *, problem: str | None = None, state: HoldState | None = None, turn: int | None = None) -> None:
         """Change the given fields of this node's entry."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gary.core.messaging.messages import AddressClients
 from gary.core.moves.node_interface import MovingNode
-from gary.identity import DeploymentId
+from gary.identity import DeploymentId, NodeId
 
 if TYPE_CHECKING:
     from gary.core.floating.holder import Holder
@@ -22,6 +23,12 @@ class AddressManager:
         held = self._node.deployments.get(deployment)
         if deployment in self._holders or (held is not None and (held.state.address_users or held.state.holds)):
             self._touched[deployment] = None
+
+    def received(self, sender: NodeId, message: AddressClients) -> None:
+        deployment = self._node.deployments.get(message.deployment)
+        holder = self._holders.get(message.deployment, {}).get(message.address)
+        if deployment is not None and holder is not None and sender in deployment.state.holders:
+            holder.clients.received(sender, message)
 
     def consider(self) -> None:
         while self._touched:

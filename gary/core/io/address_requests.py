@@ -9,10 +9,15 @@ from gary.core.io.io_requests import AddressRequest
 
 @dataclass(frozen=True, slots=True)
 class HoldResult:
-    """``rival``: the MAC address of another machine that answers for the address, if any."""
+    """``rival``: the MAC address of another machine that answers for the address, if any.
+
+    ``clients``: the TCP connections to the address, if they were listed. That took ``listing_s`` of CPU time.
+    """
 
     is_held: bool
     rival: str = ""
+    clients: bytes | None = None
+    listing_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +29,8 @@ class HoldAddress(AddressRequest[HoldResult]):
     - ``must_be_free``: if the host does not have it yet, it is added only if there is no rival.
     - ``announces``: announce it even if the host already has it.
     - ``defers``: do that only if there is no rival.
+    - ``lists_clients``: list its connections.
+    - ``former_clients``: such lists from its former holders. If there is no rival, those connections are reset.
     """
 
     address: str
@@ -32,11 +39,13 @@ class HoldAddress(AddressRequest[HoldResult]):
     must_be_free: bool = False
     announces: bool = False
     defers: bool = False
+    lists_clients: bool = False
+    former_clients: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class ReleaseAddress(AddressRequest[None]):
-    """Request to remove ``address`` from this host, if ``HoldAddress`` has added it."""
+class ReleaseAddress(AddressRequest[bytes | None]):
+    """Request to remove ``address`` from this host, if ``HoldAddress`` has added it. Returns its last clients."""
 
     address: str
 

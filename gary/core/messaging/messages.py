@@ -133,6 +133,16 @@ class ContactAnswer:
 
 
 @dataclass(frozen=True, slots=True)
+class AddressClients:
+    """Message with the TCP connections to a floating address, from a member whose agent has the ``boot_epoch``."""
+
+    deployment: DeploymentId
+    address: str
+    boot_epoch: int
+    clients: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class OrphanQuery:
     """Message that asks whether containers that the sender runs without their deployment's document are still wanted.
 
@@ -326,6 +336,7 @@ Message = (
     | TooOld
     | GroupReport
     | GroupReports
+    | AddressClients
 )
 
 
@@ -547,6 +558,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     25: (More, (_number, _number)),
     26: (GroupReport, (_id, _text, _list)),
     27: (GroupReports, (_group_reports,)),
+    28: (AddressClients, (_id, _text, _number, bytes_from)),
 }
 """Each message class by its number on the wire, with the readers of its fields in order.
 

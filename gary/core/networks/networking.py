@@ -30,6 +30,7 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes, TakenPorts
 from gary.core.networks.cluster_sockets import ClusterSockets
+from gary.core.networks.lost_peers import LostPeers
 from gary.core.networks.network_cache import Combined, NetworkCache, combined_networks
 from gary.core.networks.path_repairs import Route, routes
 from gary.core.networks.paths import Paths, probe_address
@@ -104,6 +105,7 @@ class Networking:
         self._last = Combined((), {})
         """The networks and their nodes when the configuration was last computed."""
         self._batching = Batching(clock)
+        self._lost = LostPeers(clock, self._look_again)
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
@@ -262,6 +264,9 @@ class Networking:
         self._batching.pause(len(self._last.subnets))
         if self._paths.assess(self._last.subnets):
             self._applied = None  # The cause of a newly broken path may be on this host, where a repair removes it.
+        hosts = self._last.subnets
+        is_cut_off = 2 * sum(node in self._cluster.alive for node in hosts) < len(hosts)
+        self._lost.note(list(filter(self._is_lost, hosts)), is_cut_off=is_cut_off)
         repaired = self._repaired_routes()
         self._paths.publish({route.node for route in repaired if route.via == route.node})
         wanted = self._wanted(repaired)
@@ -447,11 +452,16 @@ class Networking:
         if member is None or profile is None or not profile.tunnel_port:
             return None
         endpoint = f"{member.address.rpartition(':')[0]}:{profile.tunnel_port}"
-        is_lost = (
-            self._cluster.is_silent(node) or self._paths.is_lost(node)
-        ) and node not in self._conditions.answering
-        is_probed = node in self._paths.probed
-        return Peer(wireguard_public(profile.key), endpoint, tuple(subnets), is_lost, probe_address(node), is_probed)
+        is_lost, is_probed = self._is_lost(node), node in self._paths.probed
+        is_awaited = is_lost and self._lost.is_awaited(node) and not self._paths.is_lost(node)
+        key = wireguard_public(profile.key)
+        return Peer(key, endpoint, tuple(subnets), is_lost, probe_address(node), is_probed, is_awaited=is_awaited)
+
+    def _is_lost(self, node: NodeId) -> bool:
+        return (self._cluster.is_silent(node) or self._paths.is_lost(node)) and node not in self._conditions.answering
+
+    def _look_again(self, now: float) -> None:
+        self._is_due = True
 
 
 @lru_cache(8192)

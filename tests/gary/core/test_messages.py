@@ -11,6 +11,7 @@ from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
+    AddressClients,
     Behind,
     CallForVolunteers,
     Cancel,
@@ -78,6 +79,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(Invitation, numbers, ids, texts, st.binary(max_size=20)),
     st.builds(Acceptance, numbers, ids, texts, st.lists(st.tuples(words, words), max_size=3).map(tuple)),
     st.builds(ContactQuery, numbers, ids),
+    st.builds(AddressClients, ids, st.text(max_size=40), numbers, st.binary()),
     st.builds(ContactAnswer, numbers, ids, reals, st.booleans()),
     st.builds(OrphanQuery, ids, texts, proofs),
     st.builds(Released, ids, texts, proofs),

@@ -201,3 +201,21 @@ def test_any_packet_gives_a_mac_address_or_none(packet: bytes, is_about_it: bool
     advertisement = b"\x88" + bytes(7) + six.packed + packet if is_about_it else packet
     assert {len(found) for found in (arp_sender(arp, four), advertiser(advertisement, six)) if found} <= {6}
     assert (advertiser(advertisement, six) is not None) == is_about_it
+
+
+@pytest.mark.engine
+def test_a_new_holder_resets_the_idle_clients_of_a_dead_one(lan: Lan) -> None:
+    to, family = (lan.floating, 80), socket.AF_INET6 if ":" in lan.prefix else socket.AF_INET
+    tracking = "table inet engine { chain input { type filter hook input priority 0; ct state new accept; }; }"
+    lan.machines[1].run(["nft", tracking])
+    lan.hold(1)
+    with (
+        in_namespace(lan.machines[1].network, lambda: socket.create_server(to, family=family)),
+        in_namespace(lan.machines[3].network, lambda: socket.create_connection(to, PATIENCE_S)) as client,
+    ):
+        clients = lan.hold(1, lists_clients=True).clients
+        lan.ip(1, "link set eth0 down")
+        lan.hold(2)
+        lan.hold(2, former_clients=(b"bad", clients))
+        with pytest.raises(ConnectionResetError):
+            client.recv(1)

@@ -27,6 +27,7 @@ from gary.network.base import (
     load_network,
 )
 from gary.network.checks import checked
+from gary.network.conntrack import ENDED_RULES
 from gary.network.devices import DETOUR_MARK, Devices, changes, present_devices, taken, wanted_devices
 from gary.network.linux import LinuxNetwork
 from gary.network.load_balancing_and_isolation import marked, marks, ruleset
@@ -48,6 +49,7 @@ def rules(wanted: Wanted, chain: str) -> list[str]:
 
 def test_only_addresses_of_one_network_reach_each_other() -> None:
     assert rules(Wanted((network(SHOP, 1), network(BLOG, 1)), (PEER,)), "passing") == [
+        ENDED_RULES,
         "oifname n-host ct state established,related accept",
         f"iifname != n-host ip saddr . ip daddr != {{ {SHOP} . {SHOP}, {BLOG} . {BLOG} }} drop",
         "ip daddr != { 10.130.16.16/28, 10.130.16.32/28, 10.130.32.16/28, 10.130.32.32/28 } "
@@ -63,14 +65,14 @@ def test_traffic_to_lost_hosts_and_to_services_without_replicas_is_rejected() ->
     idle = replace(network(SHOP, 1), virtual=(VirtualAddress("10.130.31.250", ()),))
     refusal = "ip daddr { 10.130.16.32/28, 10.130.31.250/32, 10.130.32.32/28 } reject"
     passing = rules(Wanted((idle,), (replace(PEER, is_lost=True),)), "passing")
-    assert passing[2:4] == [f"{refusal} with tcp reset", refusal]
+    assert passing[3:5] == [f"{refusal} with tcp reset", refusal]
 
 
 def test_claims_that_overlap_do_not_break_the_firewall() -> None:
     greedy = replace(PEER, subnets=(part(SHOP, 2), "10.130.16.0/25"), is_lost=True)
     passing = rules(Wanted((network(SHOP, 1),), (PEER, greedy)), "passing")
-    assert passing[2] == "ip daddr { 10.130.16.0/25 } reject with tcp reset"
-    assert passing[4].startswith("ip daddr != { 10.130.16.0/25, 10.130.32.32/28 } reject")
+    assert passing[3] == "ip daddr { 10.130.16.0/25 } reject with tcp reset"
+    assert passing[5].startswith("ip daddr != { 10.130.16.0/25, 10.130.32.32/28 } reject")
 
 
 def test_a_virtual_address_leads_to_each_replica() -> None:

@@ -20,6 +20,7 @@ from gary.core.deployments.networks.dns_records import zone
 from gary.core.deployments.networks.network_services import NetworkService, services_in
 from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.networks.per_client_dns import ClientNames
+from gary.core.deployments.networks.standings import standings
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
@@ -116,6 +117,7 @@ def private_networks(
             ingress=tuple(_ingress(state, view, network, services[network])),
             hosts=zones[network].hosts,
             is_isolated=state.drill is not None,
+            containers=tuple(sorted(standings(state, view, network, services[network].values()))),
         )
         for network in here
     )

@@ -1,0 +1,62 @@
+"""What agents tell their hosts about the open connections to other hosts and to floating addresses."""
+
+from dataclasses import replace
+
+import pytest
+
+from gary.core.networks.lost_peers import GAP_S, OUTAGE_S
+from gary.network.base import Standing
+from gary.spec import Spec
+from tests.simulations.floating import Site
+from tests.simulations.test_network_gaps_for_traffic import DATABASE, shop, web_and_client
+from tests.simulations.test_network_operation import network_of
+from tests.simulations.traffic import EDGE, Running, traffic_of
+
+pytestmark = pytest.mark.long
+
+
+def standing(server: Running, client: Running) -> Standing | None:
+    listed = (each for network in network_of(client.host).applied.networks for each in network.containers)
+    return next((found for address, found in listed if address in server.addresses), None)
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_database_without_an_agent_keeps_its_clients_exactly_until_it_has_failed_over(is_shared: bool) -> None:
+    apart = [Spec(each.name, (replace(each, networks=("edge",)),), networks=(EDGE,)) for each in DATABASE.services]
+    traffic = traffic_of(*(apart if is_shared else [DATABASE]))
+    traffic.cluster.run(30.0)
+    old, client = web_and_client(traffic)
+    traffic.cluster.pause(old.host)
+    assert traffic.cluster.run_until(lambda: standing(old, client) in (None, Standing.REPLACED), 60.0, 0.1)
+    (new,) = (each for each in traffic.running(old.slot) if each.host is not old.host)
+    assert standing(new, client) is Standing.HEALTHY
+    assert standing(old, client) is (None if is_shared else Standing.REPLACED)  # Its fence answers no ping.
+
+
+def test_a_stateless_replica_keeps_its_clients_through_a_short_pause_of_its_agent() -> None:
+    traffic = traffic_of(shop())
+    web, client = web_and_client(traffic)
+    traffic.cluster.pause(web.host)
+    assert not traffic.cluster.run_until(lambda: standing(web, client) is Standing.REPLACED, 25.0)
+    assert traffic.cluster.run_until(lambda: standing(web, client) is Standing.REPLACED, 25.0)
+
+
+def test_connections_wait_longer_on_the_side_that_is_cut_off() -> None:
+    cluster = traffic_of(shop()).cluster
+    alone, *others = cluster.hosts
+    cluster.partition([alone], others)
+    for wait_s, expected in ((GAP_S, [{True}, {True}]), (GAP_S, [{True}, {False}]), (OUTAGE_S, [{False}, {False}])):
+        cluster.run(wait_s)
+        peers = (network_of(host).applied.peers for host in (alone, others[0]))
+        assert [{peer.is_awaited for peer in own if peer.is_lost} for own in peers] == expected
+
+
+def test_the_next_holder_of_an_address_resets_the_clients_of_a_dead_one() -> None:
+    site = Site()
+    holder, lan = site.deploy(), site.cluster.lan
+    lan.clients[holder.name] = b"a client"
+    site.cluster.run(10.0)
+    assert not lan.probed
+    site.cluster.kill(holder)
+    successor = site.until_served(15.0, but=holder)
+    site.wait(lambda: lan.probed == {(successor.name, b"a client")}, 2.0)
