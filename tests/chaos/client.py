@@ -5,25 +5,30 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
+import re
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.chaos.application import CLIENT_NUMBER, CONTROL_PORT, JOB_PORT, PAGE, endpoint, number_of, upload
+from tests.chaos.application import CLIENT_NUMBER, CONTROL_PORT, JOB_PORT, NAME, PAGE, endpoint, number_of, upload
 from tests.chaos.recording import (
     ADDRESS,
     CONTROL,
+    INSIDE,
+    ORDERS,
     PAGES,
     REQUEST_INTERVAL_S,
     ROUTES,
     STATUS_INTERVAL_S,
     Exemption,
+    Reconnection,
     Recording,
     Request,
     Status,
 )
+from tests.chaos.subscribers import Subscriber
 from tests.chaos.systems import NO_ANSWER, System
 from tests.engines.hosts import Host
 from tests.engines.namespaces import Machine
@@ -47,6 +52,8 @@ class Client:
         self._pending: dict[int, Request] = {}
         self.clone: Host | None = None
         self.control: Host | None = None
+        entries = self._entries(ORDERS) if ORDERS in system.routes else []
+        self._subscribers = [Subscriber(entry, to, recording.reconnections) for entry, to in entries]
 
     def _entries(self, route: str) -> list[tuple[str, Endpoint]]:
         """Return each request's destination, with its name: the floating address, or without one, every host."""
@@ -65,6 +72,7 @@ class Client:
             self._system.cluster.switch.plug_in(self._machine, CLIENT_NUMBER)
             loops = [self._pool.submit(self._send_requests), self._pool.submit(self._record_job_runs)]
             loops += [self._pool.submit(self._record_statuses, host) for host in self._system.hosts]
+            loops += [self._pool.submit(each.run, self._is_over) for each in self._subscribers]
             yield
             self._is_over.set()
             for loop in loops:
@@ -80,6 +88,45 @@ class Client:
         self._recording.exemptions.append(exemption)
         yield
         exemption.ended_at = time.time()
+        self.resubscribe(entry)
+
+    def resubscribe(self, entry: str | None = None) -> None:
+        """Renew the subscriptions at ``entry``, or all. No host knows of them after a power loss, as on one host."""
+        for each in self._subscribers:
+            each.gives_up |= entry in (None, each.entry)
+
+    def hanging(self, broken: Collection[str] = ()) -> list[str]:
+        """Publish a message, and return the subscribers that miss it. The replicas on ``broken`` hosts are not asked.
+
+        It is repeated for those that are just connecting. Raises ``OSError``.
+        """
+        exempt = {each.entry for each in self._recording.exemptions if each.ended_at is None}
+        outside = [each for each in self._subscribers if each.entry not in exempt]
+        if not outside:
+            return []
+        hosts = [host for host in self._system.hosts if host.is_on and host.name not in {*exempt, *broken}]
+        to, message = dict(self._entries(ORDERS))[outside[0].entry], str(next(self._ids))
+        deadline = time.time() + TIMEOUT_S * self._recording.slack
+        while True:
+            self._pool.submit(_http, to, f"POST /publish?message={message}", b"", LIST_TIMEOUT_S).result()
+            time.sleep(0.2)  # polling interval
+            heard = [(each.entry, each.heard) for each in outside]
+            heard += [(INSIDE + host.name, last) for host in hosts for last in self._heard_on(host)]
+            missing = [name for name, last in heard if last != message]
+            if not missing or time.time() > deadline:
+                return sorted(set(missing))
+
+    def _heard_on(self, host: Host) -> Iterator[str]:
+        """Yield the last message of each ``web`` replica on ``host``, and record when it has lost its subscription."""
+        known = self._recording.reconnections
+        with ThreadPoolExecutor(1, initializer=host.machine.enter_network) as on_host:
+            for each in host.engine.ask("GET", "/containers/json"):
+                if each["State"] == "running" and re.match(rf"/{NAME}[-_]web", each["Names"][0]):
+                    (network,) = each["NetworkSettings"]["Networks"].values()
+                    asking = on_host.submit(_http, (network["IPAddress"], 80), "GET /heard", b"", LIST_TIMEOUT_S)
+                    last, *losses = asking.result().decode().split()
+                    known += {Reconnection(INSIDE + host.name, float(at)) for at in losses}.difference(known)
+                    yield last
 
     def overdue(self) -> list[Request]:
         """Return the requests that have waited for a second, as if they had failed now."""

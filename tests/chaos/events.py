@@ -28,7 +28,7 @@ CLOCK_ERROR_S = 2 * 3600
 """Over an hour, because a schedule waits out a smaller step back."""
 _AT_HOME = ("db",)
 _MOSTLY_AT_HOME = ("db", "db", "db", ADDRESS, "other")
-_RIDES_OUT = (Rule.SAME_DATABASE, Rule.LIKE_CONTROL)
+_RIDES_OUT = (Rule.SAME_DATABASE, Rule.LIKE_CONTROL, Rule.SAME_SUBSCRIPTIONS)
 
 Condition = Callable[[Host], AbstractContextManager[None]]
 
@@ -108,11 +108,19 @@ def _unpause_frozen(scene: Scene) -> None:
         await_freeze(FREEZE_AGAIN_S, "'docker unpause'")
 
 
+def lose_power(*hosts: Host) -> None:
+    """The links go first. Otherwise the kernel would close the killed processes' connections in order."""
+    for host in hosts:
+        host.switch.cut(host.number)
+    with losing_writes(mount for host in hosts for mount in host.replicated_mounts()):
+        power_off(hosts)
+
+
 def _power_blackout(scene: Scene) -> None:
     hosts = scene.system.hosts
     _cut_off(scene, *hosts)
-    with losing_writes(mount for host in hosts for mount in host.replicated_mounts()):
-        power_off(hosts)
+    lose_power(*hosts)
+    scene.client.resubscribe()
     in_parallel(scene.system.boot, hosts)
 
 
@@ -216,8 +224,7 @@ def _dead(scene: Scene, *hosts: Host) -> Iterator[None]:
     with ExitStack() as exemptions:
         for host in hosts:
             exemptions.enter_context(scene.client.exempting(host.name))
-        with losing_writes(mount for host in hosts for mount in host.replicated_mounts()):
-            power_off(hosts)
+        lose_power(*hosts)
         yield
         in_parallel(scene.system.boot, hosts)
 

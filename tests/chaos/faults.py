@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 
 from tests.chaos.application import NAME
-from tests.chaos.events import EVENTS, pairs
+from tests.chaos.events import EVENTS, lose_power, pairs
 from tests.chaos.judge import NETWORK_LIMIT_S
 from tests.chaos.overloads import OVERLOADS
-from tests.chaos.recording import ADDRESS
+from tests.chaos.recording import ADDRESS, Rule
 from tests.chaos.scene import HOLD_S, Check, Fault, Load, Scene
 from tests.chaos.systems import Swarm
 from tests.engines import host_faults
@@ -19,6 +19,7 @@ from tests.engines.hosts import Host
 
 HOSTS = ("h1", "h2", "h3")
 TARGETS = ("db", "cache", "job", "web", ADDRESS, "other", *HOSTS)
+LEASE_S = 15.0
 
 
 @contextmanager
@@ -60,6 +61,15 @@ def _stopped_engine(scene: Scene) -> Iterator[None]:
     exempt = scene.client.exempting(scene.host.name) if isinstance(scene.system, Swarm) else nullcontext()
     with exempt, host_faults.stopped_engine(scene.host):
         yield
+
+
+@contextmanager
+def _killed_agent(scene: Scene) -> Iterator[None]:
+    with scene.client.exempting(scene.host.name):
+        scene.host.agent.kill()
+        time.sleep(LEASE_S)  # Until then, a home accepts writes that no agent copies.
+        yield
+        scene.host.agent.start(release=scene.host.agent.release)
 
 
 @contextmanager
@@ -121,7 +131,7 @@ def _prune_others(scene: Scene) -> None:
 @contextmanager
 def _power_loss(scene: Scene) -> Iterator[None]:
     with scene.client.exempting(scene.host.name):
-        scene.host.power_off_losing_writes()
+        lose_power(scene.host)
         yield
         scene.system.boot(scene.host)
 
@@ -129,7 +139,7 @@ def _power_loss(scene: Scene) -> Iterator[None]:
 @contextmanager
 def _power_cycle(scene: Scene) -> Iterator[None]:
     with scene.client.exempting(scene.host.name):
-        scene.host.power_off_losing_writes()
+        lose_power(scene.host)
         scene.system.boot(scene.host)
     yield
 
@@ -216,9 +226,12 @@ FAULTS = {
     "disk-errors": Fault(_disk_errors, destroys_data=True),
     "volume-errors": Fault(_volume_errors, destroys_data=True),
     "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
+    "killed-agent": Fault(_killed_agent, destroys_data=True),
     "stopped-engine": Fault(_stopped_engine, ("cache", "db"), is_stateless=True),
     "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
-    "paused-containers": Fault(_paused_containers, ("web",), load=Load.LOW),
+    "paused-containers": Fault(
+        _paused_containers, ("web",), rules=(Rule.SAME_SUBSCRIPTIONS,), load=Load.LOW, pauses_subscribers=True
+    ),
     "clone": Fault(_clone, hold_s=0),
     "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
     "power-cycle": Fault(_power_cycle, hold_s=0, is_stateless=True, destroys_data=True),

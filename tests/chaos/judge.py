@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from tests.chaos.recording import (
+    INSIDE,
     JOB_INTERVAL_S,
     ORDERS,
     REQUEST_INTERVAL_S,
@@ -32,6 +33,7 @@ TWO_HOMES_LIMIT_S = 30.0
 POWER_OFF_S = 3.0
 """A host has stopped acknowledging writes this long after its death began."""
 ADVICE_WINDOW_S = 3.0
+RESET_LIMIT_S = 5.0
 
 
 @dataclass
@@ -51,6 +53,8 @@ class Verdict:
     """The 95th percentiles on the idle slow link and during the copy, for the route where they differ most."""
     control: Verdict | None = None
     """The control's figures. It cannot fail."""
+    resets_s: dict[str, float] = field(default_factory=dict)
+    """For the subscribers inside and outside, the time from the fault to their last reset before the repair."""
 
 
 def judge(recording: Recording, step: Step) -> Verdict:
@@ -65,6 +69,7 @@ def judge(recording: Recording, step: Step) -> Verdict:
         _judge_against_control(recording, requests, verdict)
     _judge_rules(recording, requests, verdict)
     _judge_advice(recording, requests, verdict)
+    _judge_subscribers(recording, requests, verdict)
     if len(step.idle) == 2 and step.in_place_at:
         _judge_latency(requests, verdict)
     verdict.failures += [f"{route} did not recover before the repair" for route in step.unrecovered]
@@ -176,6 +181,23 @@ def _judge_rules(recording: Recording, requests: Sequence[Request], verdict: Ver
         verdict.failures.append(f"{len(failures)} of {len(requests)} requests failed; last error: {failures[-1].error}")
     if len(set(step.replica_hosts)) < len(step.replica_hosts):
         verdict.failures.append(f"the replicas were not spread: {', '.join(map(str, step.replica_hosts))}")
+
+
+def _judge_subscribers(recording: Recording, requests: Sequence[Request], verdict: Verdict) -> None:
+    step = verdict.step
+    for phase, names in step.hanging.items():
+        verdict.failures += [f"the subscriber at {name} heard no message after the {phase}" for name in names]
+    resets = (each for each in recording.reconnections if step.injected_at <= each.at < step.repaired_at)
+    for each in sorted(resets, key=lambda each: each.at):
+        verdict.resets_s["inside" if each.subscriber.startswith(INSIDE) else "outside"] = each.at - step.injected_at
+    if Rule.SAME_SUBSCRIPTIONS in step.rules and "inside" in verdict.resets_s:
+        verdict.failures.append("a subscriber lost its connection to the database")
+    failures = (each for each in failed(requests, recording.exemptions) if each.route == ORDERS)
+    failed_at = [each.sent_at for each in failures if step.injected_at <= each.sent_at < step.repaired_at]
+    if failed_at and "inside" in verdict.resets_s:
+        late_s = step.injected_at + verdict.resets_s["inside"] - max(failed_at) - REQUEST_INTERVAL_S
+        if late_s > RESET_LIMIT_S * recording.slack:
+            verdict.failures.append(f"a subscriber was reset {late_s:.1f} s after the database served again")
 
 
 def _judge_advice(recording: Recording, requests: Sequence[Request], verdict: Verdict) -> None:

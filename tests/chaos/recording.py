@@ -15,6 +15,7 @@ PAGES, ORDERS, CACHE = "pages", "orders", "cache"
 ROUTES = (PAGES, ORDERS, "uploads", CACHE)
 """All but the first are stores. Each further application adds one: ``orders-2``, ``orders-3``, ..."""
 CONTROL = "control"
+INSIDE = "web on "
 REQUEST_INTERVAL_S = 1.0
 """The time between two requests for one route at one host. The floating address gets those of all hosts."""
 STATUS_INTERVAL_S = 2.0
@@ -30,6 +31,7 @@ class Rule(enum.StrEnum):
     SAME_DATABASE = "same-database"
     NO_FAILED_REQUEST = "no-failed-request"
     NO_DEATH = "no-death"
+    SAME_SUBSCRIPTIONS = "same-subscriptions"
 
 
 class Request(NamedTuple):
@@ -55,6 +57,13 @@ class Status(NamedTuple):
     at: float
     state: str
     advises_promotion: bool = False
+
+
+class Reconnection(NamedTuple):
+    """A subscriber's connection has ended. It is named after its entry, or with ``INSIDE`` after its host."""
+
+    subscriber: str
+    at: float
 
 
 @dataclass
@@ -114,6 +123,8 @@ class Step:
     """How often an agent declared a node dead."""
     control_stored: dict[str, list[int]] | None = None
     """Like ``stored``, for the control. None if there was none."""
+    hanging: dict[str, list[str]] = field(default_factory=dict)
+    """The subscribers that did not hear the message that was published after the fault, and after the repair."""
 
 
 @dataclass
@@ -130,6 +141,7 @@ class Recording:
     job_runs: list[float] | None = None
     control: list[Request] = field(default_factory=list)
     """The requests to the control. ``requests`` has the others."""
+    reconnections: list[Reconnection] = field(default_factory=list)
 
 
 def save(recordings: Iterable[Recording], path: Path) -> None:
@@ -142,6 +154,7 @@ def load(path: Path) -> list[Recording]:
         fields["steps"] = [Step(**each) for each in fields["steps"]]
         fields["requests"] = [Request(*each) for each in fields["requests"]]
         fields["control"] = [Request(*each) for each in fields.get("control", ())]
+        fields["reconnections"] = [Reconnection(*each) for each in fields.get("reconnections", ())]
         fields["statuses"] = [Status(*each) for each in fields["statuses"]]
         fields["exemptions"] = [Exemption(**each) for each in fields["exemptions"]]
     return [Recording(**fields) for fields in found]

@@ -50,6 +50,7 @@ def _summary(verdict: Verdict) -> str:
     parts = [f"outage: {outages or 'none'}"]
     if verdict.served_after_s:
         parts.append(f"served {max(verdict.served_after_s.values()):.1f} s after the fault")
+    parts += [f"reset {where} after {took_s:.1f} s" for where, took_s in sorted(verdict.resets_s.items())]
     if verdict.latencies_s:
         idle_s, copying_s = verdict.latencies_s
         parts.append(f"95th percentile {idle_s * 1000:.0f} ms idle and {copying_s * 1000:.0f} ms while copying")

@@ -15,7 +15,7 @@ from tests.chaos import judge
 from tests.chaos.client import Client
 from tests.chaos.control import Control
 from tests.chaos.faults import FAULTS, HOSTS, aim
-from tests.chaos.recording import CONTROL, JOB_INTERVAL_S, PAGES, ROUTES, Recording, Request, Step
+from tests.chaos.recording import CONTROL, JOB_INTERVAL_S, ORDERS, PAGES, ROUTES, Recording, Request, Step
 from tests.chaos.scene import Check, Scene
 from tests.chaos.systems import UNREACHABLE, Gary, Swarm, System
 from tests.engines.agents import GaryCommandError
@@ -140,10 +140,13 @@ class _Runner:
                 step.in_place_at = time.time()
                 time.sleep(max(QUIET_S, fault.hold_s if self._options.hold_s is None else self._options.hold_s))
                 self._await_recovery(step, check)
-                if step.unrecovered or step.problems:
+                if ORDERS not in (*step.unrecovered, *step.waiting) and not fault.pauses_subscribers:
+                    step.hanging["fault"] = self._client.hanging(broken=step.hosts)
+                if step.unrecovered or step.problems or step.hanging.get("fault"):
                     self._before_repair += self._system.cluster.report()
                 step.repaired_at = time.time()
             self._settle(judge.jobs_due_from(step))
+            step.hanging["repair"] = self._client.hanging()
             step.ended_at = time.time()
             if self._system.floating:
                 step.holders = [each.name for each in holders(self._system.hosts, self._system.floating)]

@@ -74,4 +74,5 @@ class Fault:
     is_stateless: bool = False
     destroys_data: bool = False
     hits_peer: bool = False
+    pauses_subscribers: bool = False
     needs_small_hosts: bool = False

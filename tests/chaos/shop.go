@@ -18,6 +18,7 @@ import (
 	"net/http/httputil"
 	"os"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -28,6 +29,18 @@ func main() {
 	switch os.Args[1] {
 	case "web":
 		http.Handle("/orders", serve(orders{}))
+		http.HandleFunc("/subscribe", subscribe)
+		http.HandleFunc("/publish", func(w http.ResponseWriter, r *http.Request) {
+			if _, err := query(r.Context(), "NOTIFY news, '"+r.FormValue("message")+"'"); err != nil {
+				http.Error(w, err.Error(), 503)
+			}
+		})
+		http.HandleFunc("/heard", func(w http.ResponseWriter, _ *http.Request) {
+			news.Lock()
+			defer news.Unlock()
+			fmt.Fprint(w, news.heard, news.losses)
+		})
+		go listen()
 		http.Handle("/", &httputil.ReverseProxy{
 			Director:  func(r *http.Request) { r.URL.Scheme, r.URL.Host = "http", r.URL.Path[1:] },
 			Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
@@ -58,7 +71,12 @@ func main() {
 		}
 		return
 	}
-	log.Fatal(http.ListenAndServe(":80", nil))
+	// Go's default keepalives would reveal a dead connection, which most programs do not notice.
+	listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(context.Background(), "tcp", ":80")
+	if err != nil {
+		log.Fatal(err)
+	}
+	log.Fatal(http.Serve(listener, nil))
 }
 
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -67,7 +85,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(ips[rand.Intn(len(ips))].String(), port))
+	return (&net.Dialer{KeepAlive: -1}).DialContext(ctx, network, net.JoinHostPort(ips[rand.Intn(len(ips))].String(), port))
 }
 
 type store interface {
@@ -151,24 +169,16 @@ func query(ctx context.Context, sql string) (rows []string, err error) {
 	}
 	defer connection.Close()
 	connection.SetDeadline(time.Now().Add(timeout))
-	message := func(kind, body string) string {
-		return string(binary.BigEndian.AppendUint32([]byte(kind), uint32(len(body)+4))) + body
-	}
-	startup := message("", "\x00\x03\x00\x00user\x00postgres\x00\x00")
 	if _, err := io.WriteString(connection, startup+message("Q", sql+"\x00")+message("X", "")); err != nil {
 		return nil, err
 	}
 	reader := bufio.NewReader(connection)
 	for ready := 0; ready < 2; { // The server is ready after the startup, and again after the commit.
-		var header [5]byte
-		if _, err := io.ReadFull(reader, header[:]); err != nil {
+		kind, body, err := receive(reader)
+		if err != nil {
 			return rows, err
 		}
-		body := make([]byte, binary.BigEndian.Uint32(header[1:])-4)
-		if _, err := io.ReadFull(reader, body); err != nil {
-			return rows, err
-		}
-		switch header[0] {
+		switch kind {
 		case 'D':
 			rows = append(rows, string(body[6:]))
 		case 'E':
@@ -178,4 +188,67 @@ func query(ctx context.Context, sql string) (rows []string, err error) {
 		}
 	}
 	return rows, nil
+}
+
+var startup = message("", "\x00\x03\x00\x00user\x00postgres\x00\x00")
+
+func message(kind, body string) string {
+	return string(binary.BigEndian.AppendUint32([]byte(kind), uint32(len(body)+4))) + body
+}
+
+func receive(reader io.Reader) (kind byte, body []byte, err error) {
+	var header [5]byte
+	if _, err = io.ReadFull(reader, header[:]); err == nil {
+		body = make([]byte, binary.BigEndian.Uint32(header[1:])-4)
+		_, err = io.ReadFull(reader, body)
+	}
+	return header[0], body, err
+}
+
+// The last message from the database, the times at which the subscription was lost, and the subscribers outside.
+var news = struct {
+	sync.Mutex
+	heard, losses string
+	subscribers   []net.Conn
+}{heard: "nothing"}
+
+func subscribe(w http.ResponseWriter, _ *http.Request) {
+	if connection, _, err := w.(http.Hijacker).Hijack(); err == nil {
+		news.Lock()
+		defer news.Unlock()
+		news.subscribers = append(news.subscribers, connection)
+	}
+}
+
+// listen subscribes to the database. It then sends nothing, and connects again only after an error.
+func listen() {
+	for ; ; time.Sleep(250 * time.Millisecond) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		connection, err := dial(ctx, "tcp", "db:5432")
+		cancel()
+		if err == nil {
+			relay(connection)
+			connection.Close()
+		}
+	}
+}
+
+func relay(database net.Conn) {
+	_, err := io.WriteString(database, startup+message("Q", "LISTEN news\x00"))
+	for isSubscribed := false; err == nil; {
+		var kind byte
+		var body []byte
+		kind, body, err = receive(database)
+		isSubscribed = isSubscribed || kind == 'C'
+		news.Lock()
+		if err != nil && isSubscribed {
+			news.losses += fmt.Sprintf(" %.3f", float64(time.Now().UnixMilli())/1000)
+		} else if err == nil && kind == 'A' {
+			news.heard = string(bytes.Split(body[4:], []byte{0})[1])
+			for _, subscriber := range news.subscribers {
+				fmt.Fprintln(subscriber, news.heard)
+			}
+		}
+		news.Unlock()
+	}
 }

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from tests.chaos.__main__ import main
 from tests.chaos.faults import FAULTS, aim, draw, kinds
 from tests.chaos.judge import Verdict, judge
-from tests.chaos.recording import Exemption, Recording, Request, Rule, Status, Step, save
+from tests.chaos.recording import Exemption, Reconnection, Recording, Request, Rule, Status, Step, save
 
 FAULT_AT, REPAIR_AT, END_AT = 50, 150, 200
 
@@ -54,6 +54,26 @@ def test_a_step_fails_without_recovery_or_requests_or_with_a_problem() -> None:
     assert "did not recover" in failure(recorded(unrecovered=["orders"]))
     assert failure(recorded(problems=["moved"])) == "moved"
     assert "no request" in failure(Recording("Gary", "", steps=recorded().steps))
+
+
+def test_a_subscriber_that_hangs_fails_the_step() -> None:
+    assert not failure(recorded(hanging={"fault": [], "repair": []}))
+    found = failure(recorded(hanging={"fault": ["web on h1"], "repair": []}))
+    assert found == "the subscriber at web on h1 heard no message after the fault"
+
+
+@pytest.mark.parametrize(
+    ("at", "rules", "expected"),
+    [
+        (57, [], ""),
+        (58, [], "a subscriber was reset 6.0 s after the database served again"),
+        (51, [Rule.SAME_SUBSCRIPTIONS], "a subscriber lost its connection to the database"),
+    ],
+)
+def test_a_reset_must_be_neither_late_nor_needless(at: int, rules: list[Rule], expected: str) -> None:
+    recording = recorded(50, 51, rules=rules)
+    recording.reconnections.append(Reconnection("web on h1", at))
+    assert failure(recording) == expected
 
 
 def test_exactly_one_host_must_have_the_address_after_the_repair() -> None:
