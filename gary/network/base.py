@@ -123,12 +123,14 @@ class Client:
       a name is one of the container's own, it stays first in the response.
     - ``networks``: the ids of the container's other networks, whose names it can also resolve.
     - ``resolvers``: the upstream DNS servers for all other names. If empty, the host's servers are used.
+    - ``may_have_ipv6``: the container could set up IPv6, as a VPN does. Otherwise the host queries IPv6 resolvers.
     """
 
     address: str
     names: tuple[tuple[str, tuple[str, ...]], ...] = ()
     networks: tuple[str, ...] = ()
     resolvers: tuple[str, ...] = ()
+    may_have_ipv6: bool = False
 
 
 @dataclass(frozen=True, slots=True)

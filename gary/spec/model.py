@@ -465,6 +465,11 @@ class Service:
     approved_volumes: tuple[str, ...] = ()
 
     @property
+    def may_configure_network(self) -> bool:
+        """Whether the container can change its own addresses and routes."""
+        return self.privileged or (bool({"NET_ADMIN", "ALL"} & {*self.cap_add}) and "NET_ADMIN" not in self.cap_drop)
+
+    @property
     def fixed_ports(self) -> tuple[Port, ...]:
         """Return the ports with a fixed host port. A node can run only one replica of a service that has any."""
         return tuple(port for port in self.ports if port.host is not None)

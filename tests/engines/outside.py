@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 import socketserver
 import threading
 import time
@@ -30,11 +31,17 @@ def in_namespace(namespace: Path, function: Callable[[], T]) -> T:
         return thread.submit(function).result()
 
 
-class _UdpServer(socketserver.ThreadingUDPServer):
+class _EitherFamily:
+    def __init__(self, address, handler):
+        self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+        super().__init__(address, handler)
+
+
+class _UdpServer(_EitherFamily, socketserver.ThreadingUDPServer):
     max_packet_size = DATAGRAM_BYTES_MAX
 
 
-class _TcpServer(socketserver.ThreadingTCPServer):
+class _TcpServer(_EitherFamily, socketserver.ThreadingTCPServer):
     allow_reuse_address = True
 
 

@@ -89,6 +89,20 @@ def test_lookups_stay_in_the_tunnel_of_a_sidecar_as_under_docker_compose(hosts: 
     assert_lookups_stay_in_tunnel(Container(host, pid, vpn.addresses))
 
 
+def test_the_host_queries_an_ipv6_server_unless_the_container_could_have_a_tunnel(hosts):
+    (host,), server = hosts.start_agents(1), "fd77:53::1"
+    gary, file = Gary(hosts, [host]), application(host)
+    file["services"]["db"]["dns"] = file["services"]["vpn"]["dns"] = server
+    file["services"]["app"]["cap_add"] = ["NET_ADMIN"]
+    gary.up(file)
+    with contextlib.ExitStack() as stack:
+        ip(host.machine.network, f"address add {server}/128 dev lo nodad")
+        stack.callback(ip, host.machine.network, f"address delete {server}/128 dev lo")
+        stack.enter_context(dns_server(host.machine.network, server, FROM_HOST))
+        assert lookups(*gary.containers("media", "db")) == [[FROM_HOST]] * 2
+        assert lookups(*gary.containers("media", "vpn")) == ["SERVFAIL"] * 2
+
+
 @pytest.mark.soak
 def test_an_upgrade_moves_the_lookups_of_a_running_container_into_its_tunnel(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1, release=released("0.16.0"))

@@ -14,8 +14,8 @@ from gary.network.dns.wire_format import ANY, NOERROR, NXDOMAIN, PTR, REFUSED, A
 
 Addresses = Mapping[str, Sequence[str]]
 """Maps DNS names to their IP addresses."""
-ClientRow = tuple[Addresses, Sequence[str], Sequence[str]]
-"""The DNS settings of one container: the ``names``, ``networks`` and ``resolvers`` fields of ``Client``."""
+ClientRow = tuple[Addresses, Sequence[str], Sequence[str], bool]
+"""The DNS settings of one container: the fields of ``Client`` after its address."""
 NetworkRow = tuple[str, str, str, bool, Addresses, Mapping[str, str], Mapping[str, ClientRow]]
 """The DNS data of one ``PrivateNetwork``: its id, bridge, addresses, is_internal, names, hosts and clients."""
 Table = tuple[str, list[NetworkRow]]
@@ -24,7 +24,7 @@ Table = tuple[str, list[NetworkRow]]
 _TTL_S = 1
 """How long clients may cache an answer. It is short because replicas move."""
 _REVERSE_DOMAIN = ".in-addr.arpa"
-_PLAIN_CLIENT: ClientRow = {}, (), ()
+_PLAIN_CLIENT: ClientRow = {}, (), (), False
 
 
 class _Network:
@@ -54,7 +54,7 @@ class Names:
             raise BadQuery(
                 f"the DNS client {client} is not in any private network of this host", query.response(REFUSED)
             )
-        own_names, other_ids, servers = own.clients.get(client, _PLAIN_CLIENT)
+        own_names, other_ids, servers, _ = own.clients.get(client, _PLAIN_CLIENT)
         networks = [own, *(self._by_id[id] for id in other_ids if id in self._by_id)]
         name = query.name.removesuffix(self._suffix)
         for names in (own_names, *(network.names for network in networks)):
@@ -68,6 +68,10 @@ class Names:
         if all(network.is_internal for network in networks):
             return [server for server in servers if self._network_of(server) in networks] or query.response(NXDOMAIN)
         return list(servers)
+
+    def may_have_ipv6(self, client: str) -> bool:
+        network = self._network_of(client)
+        return network is None or network.clients.get(client, _PLAIN_CLIENT)[-1]
 
     def bridge_of(self, client: str) -> str:
         """Return the bridge of the network with the address ``client``, or an empty string."""

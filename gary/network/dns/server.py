@@ -117,9 +117,13 @@ class Server:
         self._count("answered" if isinstance(answer, bytes) else "forwarded")
         return answer if isinstance(answer, bytes) else (query, answer)
 
+    def _open_socket(self, client: str, family: int, kind: int) -> socket.socket:
+        if family == socket.AF_INET6 and not self.names.may_have_ipv6(client):
+            return socket.socket(family, kind)  # Private networks have only IPv4.
+        return self._containers.open(self.names.bridge_of(client), client, family, kind)
+
     def _forward(self, query: Query, servers: list[str], client: str) -> Generator[Wait, int | None, bytes]:
-        in_container = partial(self._containers.open, self.names.bridge_of(client), client)
-        response = yield from forward(query, servers, self._upstream_port, in_container)
+        response = yield from forward(query, servers, self._upstream_port, partial(self._open_socket, client))
         if response is None:
             self._count("failed")
         return response or query.response(SERVFAIL)

@@ -39,7 +39,12 @@ def table(networks: Sequence[PrivateNetwork]) -> Table:
 def _row(network: PrivateNetwork, routers: Collection[str]) -> NetworkRow:
     """A resolver in ``routers`` is left out. It is this server, which would forward each query to itself again."""
     clients = {
-        client.address: (dict(client.names), client.networks, [ip for ip in client.resolvers if ip not in routers])
+        client.address: (
+            dict(client.names),
+            client.networks,
+            [ip for ip in client.resolvers if ip not in routers],
+            client.may_have_ipv6,
+        )
         for client in network.clients
     }
     names, hosts = dict(network.names), dict(network.hosts)

@@ -169,7 +169,7 @@ def replication_warnings(spec: Spec) -> list[str]:
         f"{service.name} may change its network addresses, and can then keep serving after a failover; "
         f"remove {'privileged' if service.privileged else 'NET_ADMIN'} if it is not needed"
         for service in fenced
-        if service.privileged or ({"NET_ADMIN", "ALL"} & {*service.cap_add} and "NET_ADMIN" not in service.cap_drop)
+        if service.may_configure_network
     ]
 
 

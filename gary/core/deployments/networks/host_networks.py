@@ -133,9 +133,11 @@ def clients(id: DeploymentId, state: State, view: ClusterView, shares: Shares) -
             continue
         endpoints = _endpoints(id, state, view.node, slot, service, shares)
         own = names.of(slot, service)
+        sidecars = (each for each in state.services.values() if each.network_of == service.name)
+        may_have_ipv6 = bool(service.dns) and any(each.may_configure_network for each in (service, *sidecars))
         for endpoint in endpoints:
             others = tuple(other.network for other in endpoints if other is not endpoint)
-            yield endpoint.network, Client(endpoint.address, own, others, service.dns)
+            yield endpoint.network, Client(endpoint.address, own, others, service.dns, may_have_ipv6)
 
 
 def _ingress(
