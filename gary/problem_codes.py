@@ -9,6 +9,8 @@ class ProblemCode(StrEnum):
 
     UNREACHABLE = "unreachable"
     PORT_CLOSED = "port_closed"
+    NETWORK_FULL = "network_full"
+    NO_VIRTUAL_ADDRESS = "no_virtual_address"
     RUN_OVERDUE = "run_overdue"
     ADDRESS_FAILING = "address_failing"
     ADDRESS_NOT_HELD = "address_not_held"
@@ -107,6 +109,8 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.REPLICATION_INCOMPLETE: ProblemKind(degrades=False, is_warning=True, check="replication"),
     ProblemCode.DEPENDS_ON_ZONE: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.REPLICAS_NOT_SPREAD: ProblemKind(degrades=False, is_warning=True),
+    # The service's name resolves to its replicas meanwhile.
+    ProblemCode.NO_VIRTUAL_ADDRESS: ProblemKind(degrades=False, is_warning=True),
     # The replica stays on its host meanwhile.
     ProblemCode.MOVE_WAITING_FOR_MEMORY: ProblemKind(degrades=False, is_warning=True),
     # No deploy can fix these, and one may have to succeed before the DNS records are changed.

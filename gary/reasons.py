@@ -27,6 +27,8 @@ STOPPED: Final = "the service was stopped"
 """The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
 STOPPED_BY_HAND: Final = "the container was stopped by hand"
 """The stored reason of a container that stays stopped after ``docker stop``. It must never change either."""
+NO_SUBNET: Final = "no subnet is left in the network "
+"""Precedes the network's name at the end of a stored reason. It must never change either."""
 
 
 class ReasonCode(StrEnum):
@@ -112,6 +114,11 @@ def code_of(reason: str) -> ReasonCode:
 def awaits_dependencies(reason: str) -> bool:
     """Whether a stored reason is that of an exit which is final only until the service's dependencies are back."""
     return reason.endswith(AWAITS_DEPENDENCIES)
+
+
+def full_network_in(reason: str) -> str:
+    """Return the network that has no subnet left according to a stored reason, or an empty string."""
+    return reason.partition(NO_SUBNET)[2]
 
 
 def exit_code_of(reason: str) -> int | None:

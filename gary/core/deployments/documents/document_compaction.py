@@ -22,6 +22,7 @@ These facts of other nodes are copied, and it is safe to drop the rest:
   own when they return. The memberships of the latest ``GONE_MAX`` such nodes are kept, or a member with stale
   information would list them as members again.
 - A node's subnets, container addresses and shared endpoints: as long as its promises.
+- Claims of virtual addresses: until another service has the address.
 - Records of who looks for replacements, and released reservations: while the promise that they refer to exists.
 """
 
@@ -39,6 +40,7 @@ from gary.core.deployments.documents.document_entries import (
     RUNS,
     SPECS,
     SUPERSEDED,
+    VIRTUALS,
     Fact,
     Facts,
     Place,
@@ -188,7 +190,9 @@ def _lasting(facts: Facts, document: Document) -> Facts:
     unused_runs = set(document.state.runs).difference(lasting_records(document.state))
     replaced = (each for each in document.state.numberings if each != document.state.numbering(each.start.instance))
     unused = [*((RUNS, f"{run.node}/{run.slot}") for run in unused_runs), *((NUMBERS, each.key) for each in replaced)]
-    outdated = {place: document.facts[place] for place in unused}
+    lost = document.state.allocation.lost_virtual_claims()
+    unused += ((VIRTUALS, f"{claim.node}/{claim.network}/{claim.service}") for claim in lost)
+    outdated = {place: document.facts[place] for place in unused if place in document.facts}
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:
@@ -202,7 +206,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
                 return place[1] in promised or place[1] == NOBODY
             case "history":
                 return place[1].partition("/")[2] in recent
-            case "numbers" | "runs":
+            case "numbers" | "runs" | "virtuals":
                 return outdated.get(place) != fact
             case "specs":
                 return place[1] in needed or _is_counted(generation_in(place, fact), document.state)

@@ -12,6 +12,7 @@ from functools import partial
 
 from gary.core.deployments.data.backup_history import backup_of, is_in_future, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.health.full_networks import missing_subnets, missing_virtual_addresses
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.health.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.health.zone_risks import zone_risks
@@ -120,12 +121,13 @@ def problems(
     ``relocations()``: the plan of ``gary rebalance``. ``room_of(node)``: the free resources of a node.
     """
     if state.is_shared_resource:
-        return []  # The applications that use it have the problems.
+        return list(_of_networks(state, view, ()))  # The applications that use it have the other problems.
     assignments = current_assignments(state, view).values()
     found = (
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
         *(each for node in sorted(view.overloads) if state.runs_on(node) for each in of_overloads(node, view, names)),
         *_of_ports(state, view, paths),
+        *_of_networks(state, view, assignments),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
         *_of_findings(state, view, names),
@@ -228,6 +230,15 @@ def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport
     for name in (name for name, nodes in view.entries.items() if not nodes):
         cause, fix = f"no live node may publish the ports of {name}", "compare its x-gary.entries with 'gary nodes'"
         yield Problem("", ProblemCode.PORT_CLOSED, cause, fix)
+
+
+def _of_networks(state: State, view: ClusterView, assignments: Iterable[SlotAssignment]) -> Iterator[Problem]:
+    otherwise = "or use several networks; if the Compose file sets its subnet, enlarge that"
+    for node, cause in missing_subnets(state, view, assignments):
+        yield Problem(node, ProblemCode.NETWORK_FULL, cause, f"run its containers on fewer hosts, {otherwise}")
+    for name, network in dict.fromkeys(missing_virtual_addresses(state)):
+        cause, fix = f"the network {network} has none left", f"remove other services from it, {otherwise}"
+        yield Problem("", ProblemCode.NO_VIRTUAL_ADDRESS, cause, fix, f"{name} has no virtual IP address")
 
 
 def _of_address(state: State, view: ClusterView, address: str) -> Iterator[Problem]:

@@ -70,6 +70,10 @@ class Allocation:
                 owners.setdefault((claim.network, claim.subnet), claim.node)
         return owners
 
+    def is_full(self, network: str) -> bool:
+        """Whether each subnet of ``network`` has an owner."""
+        return all((network, subnet) in self.owners for subnet in self.layouts[network].member_subnets)
+
     def is_full_for(self, node: NodeId, network: str) -> bool:
         """Whether other nodes own all subnets of ``network``, so that none is left for ``node``."""
         return all(self.owners.get((network, subnet), node) != node for subnet in self.layouts[network].member_subnets)
@@ -109,18 +113,25 @@ class Allocation:
         So a conflict between two services never changes the address of a third. A static address in the spec wins over
         any claim.
         """
-        layout = self.layouts.get(network, Layout())
-        usable = (
-            claim
-            for claim in self.virtual_claims
-            if claim.network == network and claim.offset in layout.virtual_offsets
-        )
-        stated = sorted(usable, key=lambda claim: (claim.since, claim.node, claim.service))
-        owners: dict[int, str] = {}
-        for claim in stated:
-            owners.setdefault(claim.offset, claim.service)
-        found = dict(layout.fixed)
-        for claim in stated:
-            if owners[claim.offset] == claim.service:
-                found.setdefault(claim.service, claim.offset)
+        found = dict(self.layouts.get(network, Layout()).fixed)
+        for offset, claim in self.virtual_owners(network).items():
+            found.setdefault(claim.service, offset)
         return found
+
+    def virtual_owners(self, network: str) -> Mapping[int, VirtualClaim]:
+        """Return the winning claim of each virtual address by its offset, the oldest first."""
+        return self._virtual_owners.get(network, {})
+
+    @cached_property
+    def _virtual_owners(self) -> Mapping[str, Mapping[int, VirtualClaim]]:
+        found: dict[str, dict[int, VirtualClaim]] = {}
+        default = Layout()
+        for claim in sorted(self.virtual_claims, key=lambda claim: (claim.since, claim.node, claim.service)):
+            if claim.offset in self.layouts.get(claim.network, default).virtual_offsets:
+                found.setdefault(claim.network, {}).setdefault(claim.offset, claim)
+        return found
+
+    def lost_virtual_claims(self) -> list[VirtualClaim]:
+        """Return the claims of addresses that another service has."""
+        pairs = ((claim, self.virtual_owners(claim.network).get(claim.offset, claim)) for claim in self.virtual_claims)
+        return [claim for claim, winner in pairs if claim.service != winner.service]

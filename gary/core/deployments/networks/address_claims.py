@@ -3,22 +3,17 @@
 There is no central allocator. In each network, every node claims what it needs and records that in the document:
 
 - The first-ranked member (``assignment.failover_order``) whose host supports private networks claims the network's
-  range, and a virtual IP address for each service.
+  range, and a virtual IP address for each service (see ``virtual_claims``).
 - Each member that runs slots claims subnets, and assigns each slot an address in them.
 
 Two nodes that have not synced may claim the same thing. All nodes then agree that the older claim wins, and the loser
 claims something else. To make that rare, each member starts its search for subnets at a different position, given by
 its rank among all nodes. For ranges and service addresses all nodes start at the same position, so both sides of a
 network partition make the same claim.
-
-A service's address is claimed rather than derived from its name. There are too few addresses to avoid hash collisions,
-and resolving collisions from the rest of the spec would change addresses whenever the spec changes. The claim is never
-released, so the address is stable for the lifetime of the deployment.
 """
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
@@ -41,11 +36,14 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
     container_offsets,
     networks_of,
+    position_of,
+    rotated,
 )
 from gary.core.deployments.networks.range_set import RangeSet
+from gary.core.deployments.networks.virtual_claims import virtual_claims
 from gary.core.deployments.scheduling.assignment import failover_order
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot, is_one_off, service_of, slot_order
+from gary.identity import NodeId, Slot, is_one_off, slot_order
 from gary.spec import Service
 
 ATTEMPTS_MAX = 8
@@ -123,7 +121,7 @@ def claims(
             claim = RangeClaim(view.node, network, _turn(state, network), state.clock, range)
             due = replace(due, ranges=(*due.ranges, claim))
         if is_first:
-            due = replace(due, virtuals=(*due.virtuals, *_virtuals(state, network, view.node)))
+            due = replace(due, virtuals=(*due.virtuals, *virtual_claims(state, network, view.node)))
         if has_conflict and range is None and not has_containers and present != history.stable:
             # A subnet would put the network on this host, where it would displace whatever has the range.
             due = replace(due, released=(*due.released, network)) if own else due
@@ -159,12 +157,6 @@ def networks_in_order(state: State, service: Service | None) -> list[str]:
 
 def _is_in(state: State, slot: Slot, network: str) -> bool:
     return state.is_network or network in networks_of(state.service(slot))
-
-
-def _services_in(state: State, network: str) -> Iterable[str]:
-    if state.is_network:
-        return dict.fromkeys(service_of(endpoint.slot) for endpoint in state.guests)
-    return [name for name, service in state.services.items() if network in networks_of(service)]
 
 
 def is_internal(state: State, network: str) -> bool:
@@ -231,7 +223,7 @@ def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) ->
 
     pool = numbers(space)
     blocked = {number for other in taken if other.overlaps(space) for number in min(numbers(other), pool, key=len)}
-    start, step = _hash(seed), _hash(f"{seed}/step") | 1  # An odd step visits all of 2**n positions.
+    start, step = position_of(seed), position_of(f"{seed}/step") | 1  # An odd step visits all of 2**n positions.
     order = (pool[(start + index * step) % len(pool)] for index in range(len(pool)))
     return (IPv4Network((number * size, RANGE_PREFIX)) for number in order if number not in blocked)
 
@@ -244,6 +236,15 @@ def _forwards_ports(state: State, view: ClusterView, network: str, occupied: Col
     addresses = state.allocation.ranges.get(network)
     leads_there = any(ingress_network(state, view, service) == network for service in state.services.values())
     return leads_there and addresses is not None and not is_occupied(addresses, occupied)
+
+
+def lacks_subnet(state: State, network: str, node: NodeId) -> bool:
+    """Whether the containers of ``node`` need another subnet of ``network``, and none is left."""
+    if not state.allocation.is_full(network):
+        return False
+    versions = (each for own in state.promises_of(node) for each in address_keys(state, node, own.slot).values())
+    needed = sum(network in networks_of(each) for each in versions) + sum(each.node == node for each in state.guests)
+    return needed > CONTAINERS_PER_SUBNET * len(state.allocation.subnets(network).get(node, ()))
 
 
 def _claimed_by(state: State, network: str, node: NodeId) -> tuple[SubnetClaim, ...]:
@@ -275,7 +276,7 @@ def _by_rank(node: NodeId, known: Collection[NodeId], subnets: Sequence[int]) ->
     """
     rank = sum(other < node for other in known)
     steps = subnets[rank :: len(known)]
-    return chain(steps, (subnet for subnet in _rotated(rank, subnets) if subnet not in steps))
+    return chain(steps, (subnet for subnet in rotated(rank, subnets) if subnet not in steps))
 
 
 # Addresses of containers
@@ -307,32 +308,3 @@ def _recorded_offsets(state: State, node: NodeId, network: str) -> dict[Slot, in
         for address in state.addresses
         if (address.node, address.network) == (node, network)
     }
-
-
-# Addresses of services
-
-
-def _virtuals(state: State, network: str, node: NodeId) -> tuple[VirtualClaim, ...]:
-    """Claim a virtual IP address for each service without one. If none is free, DNS returns the service's replicas."""
-    known, offsets = state.allocation.virtual_offsets(network), state.allocation.layouts[network].virtual_offsets
-    claimed = {claim.offset for claim in state.virtuals if claim.network == network}
-    found = []
-    for name in _services_in(state, network):
-        if name not in known:
-            offset = next((candidate for candidate in _rotated(_hash(name), offsets) if candidate not in claimed), None)
-            if offset is not None:
-                claimed.add(offset)
-                found.append(VirtualClaim(node, network, name, state.clock, offset))
-    return tuple(found)
-
-
-# Starting positions
-
-
-def _hash(text: str) -> int:
-    return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest(), "big")
-
-
-def _rotated(start: int, numbers: Sequence[int]) -> Iterator[int]:
-    """Yield all ``numbers``, beginning at index ``start`` and wrapping around."""
-    return (numbers[(start + step) % len(numbers)] for step in range(len(numbers)))

@@ -14,7 +14,8 @@ one, only the first 4,096 addresses are used.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import hashlib
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
@@ -195,3 +196,13 @@ def address_at(network: IPv4Network, offset: int) -> str:
 def subnet_at(network: IPv4Network, subnet: int) -> str:
     """Return subnet number ``subnet`` of ``network`` in CIDR notation, such as ``10.130.16.16/28``."""
     return f"{address_at(network, subnet * SUBNET_SIZE)}/{SUBNET_PREFIX}"
+
+
+def position_of(seed: str) -> int:
+    """Return where every node begins its search for a free range or address."""
+    return int.from_bytes(hashlib.blake2b(seed.encode(), digest_size=8).digest(), "big")
+
+
+def rotated(start: int, numbers: Sequence[int]) -> Iterator[int]:
+    """Yield all ``numbers``, beginning at index ``start`` and wrapping around."""
+    return (numbers[(start + step) % len(numbers)] for step in range(len(numbers)))

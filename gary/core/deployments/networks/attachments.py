@@ -7,6 +7,7 @@ is replaced when the label no longer matches.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from gary import formats
@@ -15,14 +16,15 @@ from gary.core.deployments.data.home_nodes import network_owner
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
+from gary.core.deployments.networks.address_claims import lacks_subnet
 from gary.core.deployments.networks.addresses import Layout, networks_of
 from gary.core.deployments.networks.dns_records import short_names
-from gary.core.deployments.networks.host_networks import attachments, network_id
+from gary.core.deployments.networks.host_networks import addresses_of, attachments, network_id
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
 from gary.core.io.io_requests import IoFailure
 from gary.identity import DeploymentId, Slot
-from gary.reasons import waiting_for
+from gary.reasons import NO_SUBNET, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
 
@@ -87,7 +89,8 @@ def network_attachments(
     shared = networks.shared(state)
     places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
-        return NetworkAttachments(missing=waiting_for("an IP address in each of its networks"))
+        reason = lack_of_address(id, here, state, slot, service)
+        return NetworkAttachments(missing=reason or waiting_for("an IP address in each of its networks"))
     socket = networks.socket_identity(id, service) if service.docker_socket else ""
     if isinstance(socket, IoFailure):
         return NetworkAttachments(missing=socket.reason)
@@ -120,15 +123,32 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
         return objection
     if not here.networks.are_on:
         return NO_NETWORKS if needs_network(service) else ""
-    for network in networks_of(service):
-        if network in state.networks and state.allocation.is_full_for(here.node, network):
-            return f"the address range of network {network} is too small for another host"
+    for network, document, name in _documents(here, state, service):
+        if document.allocation.is_full_for(here.node, name):
+            return NO_SUBNET + network
     reason = _range_conflict(id, here, state, service, may_move=is_bound)
     return (
         _range_conflict(id, here, state, service, may_move=True)
         if reason and _fits_here_alone(here, service)
         else reason
     )
+
+
+def lack_of_address(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> str:
+    """Return a message if the container gets no IP address because a network is full; otherwise ""."""
+    documents = _documents(here, state, service)
+    full = [network for network, document, name in documents if lacks_subnet(document, name, here.node)]
+    given = addresses_of(id, state, here.node, slot, service, here.networks.shared(state)) if full else {}
+    return next((NO_SUBNET + network for network in full if network not in given), "")
+
+
+def _documents(here: MemberNode, state: State, service: Service) -> Iterator[tuple[str, State, str]]:
+    """Yield each known network of ``service``, the state with its addresses, and its name in that state."""
+    shared = here.networks.shared(state)
+    for network in networks_of(service) if here.networks.are_on else ():
+        document, name = (shared[network].state, DEFAULT_NETWORK) if network in shared else (state, network)
+        if name in document.networks:
+            yield network, document, name
 
 
 def _objection(here: MemberNode, service: Service) -> str:

@@ -9,7 +9,7 @@ from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL, Contai
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, State
-from gary.core.deployments.networks.attachments import reason_to_decline
+from gary.core.deployments.networks.attachments import lack_of_address, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
@@ -96,6 +96,8 @@ class Replacements:
             return None
         if objection := reason_to_decline(self._id, self._node, state, after, is_bound=True):
             return UpdateDelay(objection, is_local=True)
+        if reason := lack_of_address(self._id, self._node, state, slot, after):
+            return UpdateDelay(reason)
         if content := self._node.supply.lack(self._id, after):
             return self._delay_for(content, state, slot)
         successor = self._restart_states.setdefault((slot, fingerprint), RestartState())

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import formats
+from gary.core.deployments.documents.document_entries import read
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
@@ -32,7 +33,7 @@ from gary.core.deployments.networks.addresses import (
 from gary.core.deployments.networks.host_networks import private_networks
 from gary.core.messaging.messages import Acceptance, Invitation
 from gary.identity import Generation, NodeId
-from gary.spec import RuntimeName
+from gary.spec import Network, RuntimeName
 from tests.gary.core.deployments.hosts import NET, Host, address_of, application, assert_sound, settle
 from tests.gary.epochs import begin, meet, write
 from tests.gary.facts import G2, G3, INSTANCE, NODES, A, B, C, service, spec, view
@@ -85,6 +86,7 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
                 write(host.copy, lambda draft: draft.leave())
                 meet(host.copy, hosts[0].copy)
                 gone.append(host)
+        assert list(host.copy.document.facts.items()) == list(read(host.copy.document.replica)[0].items())
     staying = [host for host in hosts if host not in gone]
     settle(staying)
     assert_sound(staying)
@@ -355,11 +357,27 @@ def test_services_never_share_an_address_and_a_conflict_does_not_move_other_serv
             assert after[name] == offset
 
 
-def test_no_virtual_address_is_claimed_when_none_is_free() -> None:
+def test_no_virtual_address_is_claimed_when_no_claim_can_be_older() -> None:
     (host,) = application([A], service("db"))
     taken = tuple(VirtualClaim(B, NET, f"former-{offset}", 0, offset) for offset in Layout().virtual_offsets)
     state = replace(host.state, virtuals=taken)
     assert claims(state, view(A, [A]), (), ()).virtuals == ()
+
+
+@given(st.lists(st.sets(st.integers(0, 40).map("s{}".format), min_size=10, max_size=15), max_size=4))
+def test_new_services_reuse_the_virtual_addresses_of_removed_ones_and_move_no_others(deploys: list[set[str]]) -> None:
+    (host,), small = application([A], service("a")), (Network(NET, subnet="10.99.0.0/25"),)
+    before: dict[str, int] = {}
+    for number, names in enumerate(deploys, 2):
+        draft = host.copy.document.draft()
+        draft.deploy(Generation(INSTANCE, number << 16, A), replace(spec(*map(service, sorted(names))), networks=small))
+        host.copy.document.commit(draft)
+        host.claim([A])
+        begin(host.copy, frozenset())
+        after = {name: host.state.allocation.virtual_offsets(NET)[name] for name in names}
+        assert all(after[name] == before[name] for name in names & before.keys())
+        assert len(host.state.virtuals) <= 15
+        before = after
 
 
 def test_host_network_and_process_services_get_no_addresses() -> None:
