@@ -242,8 +242,7 @@ class Agent:
         here.storage_checks.write_ended(has_failed=False)
         if not here.write_queue.persisted(token, now):
             for deployment in list(here.deployments.values()):
-                if deployment.replication.persisted(token, now):
-                    here.evaluate(deployment.id)
+                if deployment.persisted(token, now):
                     break
         return self._finish()
 

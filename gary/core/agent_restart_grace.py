@@ -112,7 +112,8 @@ class AgentRestartGrace:
 
     def _evaluate_all(self, node: NodeId) -> None:
         for id in self._affected_deployments(node):
-            self._evaluate(id)
+            if not self._deployments[id].defer_news():
+                self._evaluate(id)
 
 
 def _health_of_containers(state: State, node: NodeId) -> list[bool]:

@@ -423,7 +423,7 @@ class Cluster:
     def view(self, state: State) -> ClusterView:
         """Return a snapshot of the cluster for the placement decisions of the deployment with this ``state``."""
         eligible = {
-            service.name: tuple(sorted(node for node in self.alive if self._is_eligible(node, service, state)))
+            service.name: self._eligible(service, state)
             for service in state.services.values()
             if service.mode is Mode.GLOBAL
         }
@@ -492,6 +492,18 @@ class Cluster:
 
     def _behind(self, format: int) -> frozenset[NodeId]:
         return frozenset(node for node in self._older if node in self.alive and self.reads(node) < format)
+
+    def _eligible(self, service: Service, state: State) -> tuple[NodeId, ...]:
+        """Return the nodes that should run the global ``service``. A peer is judged once per state and profile."""
+        judged = state.eligible_peers.setdefault(service.name, {})
+        found = []
+        for node in sorted(self.alive):
+            profile = self._profiles.get(node)
+            if node == self._node or node not in judged or judged[node][0] is not profile:
+                judged[node] = profile, self._is_eligible(node, service, state)
+            if judged[node][1]:
+                found.append(node)
+        return tuple(found)
 
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
         """Whether ``node`` should run the global ``service``. A node keeps its replica while its engine is down."""

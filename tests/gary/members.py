@@ -252,6 +252,10 @@ class _Cluster(_Collaborator):
     round_trip_s = staticmethod(lambda nodes: 0.0)
 
     @property
+    def revision(self) -> object:
+        return object()  # A test may change the cluster at any time.
+
+    @property
     def alive(self) -> Mapping[NodeId, int]:
         return dict.fromkeys(sorted(self._member.present), 1)
 

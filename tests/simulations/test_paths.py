@@ -167,3 +167,10 @@ def test_a_rebooted_host_gets_no_traffic_while_its_agent_is_awaited() -> None:
     cluster.run(9.0)
     assert node_of(cluster.hosts[0]).cluster.awaited
     assert not cluster.run_until(lambda: requests(cluster.hosts[0]) != [True] * 2, 15.0)
+
+
+def test_a_path_that_breaks_because_its_host_has_died_is_not_published(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simulations.tunnels.DETECTION_S", 3.0)  # A larger cluster takes longer to declare a death.
+    cluster = running(EVERYWHERE, 4)
+    cluster.kill(cluster.hosts[-1])
+    assert not cluster.run_until(lambda: any(node_of(host).cluster.paths for host in cluster.live()), 12.0)

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from gary.core.batching import PAUSE_S_MAX, Batching
 from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.connection_draining import Drains, Wait
 from gary.core.deployments.containers.reconciler import Containers
@@ -64,8 +65,6 @@ EVALUATION_INTERVAL_S = 60.0
 LARGE_PROMISES = 64
 PAUSE_PER_PROMISE_S = 0.003
 """A deployment with more than ``LARGE_PROMISES`` pauses this long per promise between routine evaluations."""
-PAUSE_S_MAX = 1.0
-"""Shorter than ``DRAIN_S``, so that all members take a container out of service before it stops."""
 
 
 class Deployment:
@@ -111,6 +110,7 @@ class Deployment:
         self._alarm_token = 0
         self._evaluate_at = now
         self._paused_until = now
+        self._batching = Batching(here.clock, lambda: here.evaluate(id))
         self._is_emptied = False
         """The deployment is removed, and its last container on this node is gone."""
         self._is_dropped = False
@@ -169,7 +169,7 @@ class Deployment:
     # Messages about the document
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> None:
-        if self.replication.received_sync(sender, sync, now):
+        if self.replication.received_sync(sender, sync, now) and not self.defer_news():
             self.evaluate_soon(now)
 
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
@@ -285,7 +285,17 @@ class Deployment:
         may_help = may_help or (change is not NodeChange.WENT and is_looking)
         state = self.state
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
-        return may_help or is_known or depends_on_all_nodes(state, self._node.cluster.alive)
+        is_affected = is_known or depends_on_all_nodes(state, self._node.cluster.alive)
+        return may_help or (is_affected and not self.defer_news())
+
+    def persisted(self, token: int, now: float) -> bool:
+        """Handle the completion of a disk write. Return False if the write is not this deployment's."""
+        is_own = self.replication.is_writing_own
+        if not self.replication.persisted(token, now):
+            return False
+        if is_own or not self.defer_news():
+            self._node.evaluate(self.id)
+        return True
 
     def alarm(self, token: int, now: float) -> None:
         if token != self._alarm_token:
@@ -301,6 +311,21 @@ class Deployment:
         self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
 
     # Deciding
+
+    def defer_news(self) -> bool:
+        """Leave news about other members to a later evaluation if there are many. Return False if it is due now.
+
+        Commands, traffic and replicated data do not wait for that evaluation.
+        """
+        here = self._node
+        if not self._batching.defer():
+            return False
+        self.replication.check_waiting()
+        here.networks.look_soon(self.id)
+        here.addresses.look_soon(self.id)
+        if here.node in self.state.group_nodes:
+            here.replicator.look_soon(self.id)
+        return True
 
     def evaluate_soon(self, now: float) -> None:
         """Evaluate now, unless the deployment is large and has just been evaluated.
@@ -366,6 +391,7 @@ class Deployment:
         promises = len(self.state.promises)
         pause_s = min(PAUSE_S_MAX, promises * PAUSE_PER_PROMISE_S) if promises > LARGE_PROMISES else 0.0
         self._paused_until = now + pause_s
+        self._batching.pause(len(self.state.holders))
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
         self._node.networks.look_soon(self.id)

@@ -101,11 +101,11 @@ from gary.core.deployments.documents.document_entries import (
     VERDICTS,
     VIRTUALS,
     VOLUMES,
+    FactReader,
     Facts,
     Place,
     decode_number,
     epoch_of,
-    read,
     register,
 )
 from gary.core.deployments.documents.draft import Draft
@@ -167,6 +167,7 @@ class Document:
         self._heads: tuple[bytes, ...] | None = None
         self._state = State()
         self._facts: Facts = {}
+        self._reader = FactReader(replica)
         self._decoded: dict[tuple[str, str, bytes], Any] = {}
 
     def draft(self) -> Draft:
@@ -242,7 +243,7 @@ class Document:
 
     def _read(self) -> tuple[State, Facts]:
         seen: dict[tuple[str, str, bytes], Any] = {}
-        facts, malformed = read(self.replica)
+        facts, malformed = self._reader.read()
         raws: dict[str, list[tuple[str, bytes]]] = {}
         for (map, key), fact in facts.items():
             raws.setdefault(map, []).append((key, fact.value))

@@ -54,8 +54,9 @@ and every reader passes them on, even if it does not know the kind:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import TypeGuard
 
 import msgpack
@@ -188,13 +189,52 @@ def read(replica: Replica) -> tuple[dict[Place, Fact], int]:
         for key, (counter, value) in replica.stamped(name).items():
             facts[name, key] = Fact(epoch, counter, value)
     for key, (counter, value) in replica.stamped(META).items():
-        name, _, about = key.partition("/")
-        if about and name not in MAPS:
-            facts[name, about] = Fact(epoch, counter, value)
+        if stated := _place_of(META, key):
+            facts[stated] = Fact(epoch, counter, value)
     unreadable = [place for place, fact in facts.items() if place[0] == BREAKS and decode_number(fact.value) is None]
     for place in unreadable:
         del facts[place]
     return valid(facts), malformed + len(unreadable)
+
+
+class FactReader:
+    """Returns what ``read`` does, but looks only at the registers that were written since its last call."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._seen: dict[str, dict[str, tuple[int, bytes]]] = {name: {} for name in MAPS}
+        self._facts: Facts = {}
+        self._malformed = 0
+
+    def read(self) -> tuple[Facts, int]:
+        written = list(self._written())
+        # These registers decide about other facts.
+        if any(name in (BREAKS, CARRIED) or (name, key) == (META, EPOCH) for name, key in written):
+            self._facts, self._malformed = read(self._replica)
+            return self._facts, self._malformed
+        epoch, facts = epoch_of(self._replica), dict(self._facts)
+        for name, key in written:
+            if place := _place_of(name, key):
+                facts[place] = Fact(epoch, *self._seen[name][key])
+                if _is_void(facts, place):
+                    del facts[place]
+        is_sorted = list(facts) == list(self._facts)
+        self._facts = facts if is_sorted else dict(sorted(facts.items(), key=itemgetter(0)))
+        return self._facts, self._malformed
+
+    def _written(self) -> Iterator[Place]:
+        for name, seen in self._seen.items():
+            if (present := self._replica.stamped(name)) != seen:
+                yield from ((name, key) for key, stamp in present.items() if seen.get(key) is not stamp)
+                seen.update(present)
+
+
+def _place_of(name: str, key: str) -> Place | None:
+    """Return the location of the fact in a register, if it has one. This is the inverse of ``register``."""
+    if name != META:
+        return name, key
+    kind, _, about = key.partition("/")
+    return (kind, about) if about and kind not in MAPS else None
 
 
 def merged(before: Facts, present: Facts) -> dict[Place, Fact]:

@@ -94,6 +94,8 @@ class Replication:
         self.durable_homes = self._homes() if is_restored else frozenset()
         self._exchange = Exchange(document.replica, here.rng, ExchangeConfig())
         self._outbox = WriteQueue(here.next_number, here.emit)
+        self.is_writing_own = False
+        """Whether this node has made a change since all writes were last on disk."""
         self._appended = 0
         """The number of writes appended on disk since the last snapshot."""
         self._synced_by = now + BOOT_GRACE_S
@@ -124,6 +126,8 @@ class Replication:
         self._peers_behind: set[NodeId] = set()
         """Members that have requested this epoch's document and have not been sent it yet."""
         self._checked_state: State | None = None
+        self._live_peers: tuple[object, list[NodeId]] = None, []
+        """What the last result of ``live_peers`` depends on, and that result. Each message needs it."""
 
     @property
     def state(self) -> State:
@@ -143,9 +147,12 @@ class Replication:
 
     def live_peers(self) -> list[NodeId]:
         """Return the live nodes to sync the document with, sorted by id."""
-        alive, state = self._node.cluster.alive, self.state
-        permitted = {*state.holders, *filter(self.is_peer, self._proven)}
-        return sorted(node for node in permitted if node in alive and node != self._node.node and self._can_read(node))
+        cluster, state = self._node.cluster, self.state
+        permitted = (*state.holders, *filter(self.is_peer, self._proven))
+        if (inputs := (permitted, state.format, cluster.revision)) != self._live_peers[0]:
+            others = set(permitted) - {self._node.node}
+            self._live_peers = inputs, sorted(node for node in others if node in cluster.alive and self._can_read(node))
+        return list(self._live_peers[1])
 
     def is_peer(self, node: NodeId) -> bool:
         """Whether ``node`` is allowed to receive the deployment's document.
@@ -188,6 +195,7 @@ class Replication:
         """
         change = self.document.commit(draft)
         if change:
+            self.is_writing_own = True
             outgoing = self._exchange.publish(change, self.live_peers())
             self._persist((AppendChanges(self._id, (change,)),), outgoing, now, after)
             return self.document.replica.heads()[0]
@@ -244,6 +252,7 @@ class Replication:
             self.is_synced, self._synced_by = False, now + BOOT_GRACE_S
             self.compare(now)
         if not self._outbox:
+            self.is_writing_own = False
             self.durable_promises, self.durable_homes = self._promised(), self._homes()
             self._send_snapshot_to_those_behind()
         return True

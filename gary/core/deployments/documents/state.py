@@ -259,6 +259,11 @@ class State:
         return {}
 
     @cached_property
+    def eligible_peers(self) -> dict[str, dict[NodeId, tuple[object, bool]]]:
+        """The storage of ``Cluster.view``: by global service and peer, its last profile and whether it is eligible."""
+        return {}
+
+    @cached_property
     def effective(self) -> Generation | None:
         """The current generation: the highest one that has not been removed. None if the deployment is removed."""
         living = [generation for generation in self.specs if generation.instance not in self.removed]
