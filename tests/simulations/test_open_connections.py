@@ -60,3 +60,8 @@ def test_the_next_holder_of_an_address_resets_the_clients_of_a_dead_one() -> Non
     site.cluster.kill(holder)
     successor = site.until_served(15.0, but=holder)
     site.wait(lambda: lan.probed == {(successor.name, b"a client")}, 2.0)
+    for wait_s, is_probing in ((15.0, True), (15.0, False)):
+        site.cluster.run(wait_s)
+        lan.probed.clear()
+        site.cluster.run(4.0)
+        assert bool(lan.probed) is is_probing

@@ -17,8 +17,8 @@ from gary.identity import DeploymentId, NodeId
 CPU_SHARE: Final = 0.01
 BYTES_PER_S: Final = 20_000
 """A holder lists its connections less often than it renews the address if it would exceed either of these."""
-PROBING_S: Final = 8.0
-"""For how long a holder probes the connections in a list that it has just received."""
+PROBING_S: Final = 30.0
+"""For how long a holder probes a list with each renewal. An ingress port may pass the first answers to a dead host."""
 KEPT_S: Final = 600.0
 """For how long after its first probes it repeats them with its announcements. It may have been cut off at first."""
 
@@ -26,8 +26,7 @@ KEPT_S: Final = 600.0
 @dataclass(slots=True)
 class _Report:
     message: AddressClients
-    received_at: float
-    expires_at: float = math.inf
+    probed_since: float = math.inf
 
 
 class Clients:
@@ -63,7 +62,7 @@ class Clients:
         self.received(self._node.node, AddressClients(self._id, self._address, self._node.boot_epoch, clients))
 
     def received(self, sender: NodeId, message: AddressClients) -> None:
-        self._reports[sender] = _Report(message, self._node.clock.now)
+        self._reports[sender] = _Report(message)
 
     def return_to(self, holder: NodeId) -> None:
         """Send ``holder`` its own list from before its last start. It may have rebooted before the address moved."""
@@ -75,8 +74,8 @@ class Clients:
     def to_probe(self, *, is_announcing: bool) -> tuple[bytes, ...]:
         """Return the lists of the former holders that this node, which holds the address, should probe now."""
         now = self._node.clock.now
-        self._reports = {node: each for node, each in self._reports.items() if now < each.expires_at}
-        due = [each for each in self._reports.values() if is_announcing or now < each.received_at + PROBING_S]
-        for each in due:
-            each.expires_at = min(each.expires_at, now + KEPT_S)
+        for each in self._reports.values():
+            each.probed_since = min(each.probed_since, now)
+        self._reports = {node: each for node, each in self._reports.items() if now < each.probed_since + KEPT_S}
+        due = (each for each in self._reports.values() if is_announcing or now < each.probed_since + PROBING_S)
         return tuple(sorted({each.message.clients for each in due}))
