@@ -169,8 +169,12 @@ def test_a_rebooted_host_gets_no_traffic_while_its_agent_is_awaited() -> None:
     assert not cluster.run_until(lambda: requests(cluster.hosts[0]) != [True] * 2, 15.0)
 
 
-def test_a_path_that_breaks_because_its_host_has_died_is_not_published(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simulations.tunnels.DETECTION_S", 3.0)  # A larger cluster takes longer to declare a death.
+@pytest.mark.parametrize(("detection_s", "many"), [(3.0, 16), (1.0, 2)], ids=["dead", "suspected"])
+def test_a_path_that_breaks_because_its_host_has_died_is_not_published(
+    monkeypatch: pytest.MonkeyPatch, detection_s: float, many: int
+) -> None:
+    monkeypatch.setattr("simulations.tunnels.DETECTION_S", detection_s)  # A larger cluster declares a death later.
+    monkeypatch.setattr("gary.core.networks.paths.MANY_PEERS", many)
     cluster = running(EVERYWHERE, 4)
     cluster.kill(cluster.hosts[-1])
     assert not cluster.run_until(lambda: any(node_of(host).cluster.paths for host in cluster.live()), 12.0)

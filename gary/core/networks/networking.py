@@ -101,7 +101,7 @@ class Networking:
             self._tunnel_to,
             self._peer_changed,
         )
-        self._paths = Paths(swim.node, self.mtu, clock, cluster, conditions, questions, events, self._silent.was_silent)
+        self._paths = Paths(swim.node, self.mtu, clock, cluster, conditions, questions, events, self._silent)
         self._last = Combined((), {})
         """The networks and their nodes when the configuration was last computed."""
         self._batching = Batching(clock)

@@ -8,13 +8,14 @@ left. ``docs/internals/networks.md`` has the reasons.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import Final
 
 from gary import formats
+from gary.core.batching import MANY_PEERS
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.events import EventLog
@@ -22,6 +23,7 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.path_reports import NO_REPORT, PEERS_MAX, PathReport
 from gary.core.io.io_requests import IoRequests, WatchPaths
 from gary.core.networks.path_repairs import Reports, is_blocked
+from gary.core.networks.silent_peers import SilentPeers
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gossip.backoff import Backoff
@@ -69,7 +71,6 @@ class Paths:
     """The paths from ``node`` to its peers.
 
     ``probed``: the peers that the driver must probe. ``reports``: the non-empty reports, including this node's.
-    ``was_silent(node)``: gossip has just lost contact with that peer too.
     """
 
     def __init__(
@@ -81,7 +82,7 @@ class Paths:
         conditions: Conditions,
         questions: IoRequests,
         events: EventLog,
-        was_silent: Callable[[NodeId], bool],
+        silent: SilentPeers,
     ) -> None:
         self.probed: Collection[NodeId] = ()
         self.reports: Reports = {}
@@ -92,12 +93,13 @@ class Paths:
         self._conditions = conditions
         self._questions = questions
         self._events = events
-        self._was_silent = was_silent
+        self._silent = silent
         self._assessed: tuple[Reports, int] | None = cluster.paths, cluster.revision
         """The cluster's reports and revision at the last assessment, or None if another one is due."""
         self._sizes: Mapping[str, int] | None = None
         """The driver's last measurements, or None if it does not probe."""
         self._paths: dict[NodeId, _Path] = {}
+        self._has_failed_probe = False
         self._is_blocked = False
         self._taken_ports: tuple[tuple[str, int], ...] = ()
         self._blame_changes_at = math.inf
@@ -110,7 +112,7 @@ class Paths:
 
     def _on_sizes(self, sizes: Mapping[str, int] | None) -> None:
         if sizes is not None:
-            self._sizes, self._assessed = sizes, None
+            self._sizes, self._assessed, self._has_failed_probe = sizes, None, 0 in sizes.values()
             self.watch()
 
     @property
@@ -119,7 +121,8 @@ class Paths:
         if self._assessed is None:
             return True
         reports, revision = self._assessed
-        return reports is not self._cluster.paths or (bool(reports) and revision != self._cluster.revision)
+        is_any_bad = bool(reports) or self._has_failed_probe
+        return reports is not self._cluster.paths or (is_any_bad and revision != self._cluster.revision)
 
     def assess(self, sharing: Collection[NodeId]) -> bool:
         """Update ``probed`` and ``reports``, and return whether another path has broken.
@@ -176,12 +179,21 @@ class Paths:
             return None
         path = self._paths.setdefault(node, _Path(self._mtu))
         before = path.size_bytes
-        if not size and self._probed_until(node) < math.inf:
-            size = before  # Its host has just died. All its peers would publish that, to no purpose.
-        path.observe(size, self._clock.now, was_peer_silent=self._was_silent(node))
+        if not size and self._is_left_to_gossip(node):
+            size = before
+        path.observe(size, self._clock.now, was_peer_silent=self._silent.was_silent(node))
         if path.size_bytes != before:
             self._events.tell("network", f"the tunnel to {self._cluster.display_name(node)} {self._describe(size)}")
         return path.size_bytes
+
+    def _is_left_to_gossip(self, node: NodeId) -> bool:
+        """Whether a path has probably broken because its host has died. All its peers would publish that.
+
+        In a large cluster, probes can fail before the peer is declared dead, so a suspicion is enough there.
+        """
+        if node in self._cluster.alive:
+            return len(self.probed) >= MANY_PEERS and self._silent.is_silent(node)
+        return node not in self._cluster.awaited
 
     def _describe(self, size_bytes: int) -> str:
         if size_bytes >= self._mtu:

@@ -65,7 +65,7 @@ class SilentPeers:
         if self._revision == self._cluster.revision:
             return
         self._revision, now = self._cluster.revision, self._clock.now
-        before, silent = self._silent_until, dict.fromkeys(filter(self._is_silent, peers), math.inf)
+        before, silent = self._silent_until, dict.fromkeys(filter(self.is_silent, peers), math.inf)
         self._silent_until = {node: min(at, now) for node, at in before.items() if now < at + SAME_OUTAGE_S} | silent
         for node in sorted(self._found.answering - silent.keys()):
             self._record(node, has_answered=False)
@@ -78,7 +78,7 @@ class SilentPeers:
         """Whether gossip does not hear ``node``, or did not a moment ago."""
         return self._clock.now < self._silent_until.get(node, -math.inf) + SAME_OUTAGE_S
 
-    def _is_silent(self, node: NodeId) -> bool:
+    def is_silent(self, node: NodeId) -> bool:
         member = self._swim.member(node)
         return member is not None and member.status in (Status.SUSPECT, Status.DEAD) and node not in self._cluster.left
 
@@ -88,7 +88,7 @@ class SilentPeers:
     def _ping(self, nodes: Sequence[NodeId]) -> None:
         peers = {}
         for node in nodes:
-            is_due = self._is_silent(node) and (node in self._found.answering or self._is_recent(node))
+            is_due = self.is_silent(node) and (node in self._found.answering or self._is_recent(node))
             if is_due and (peer := self._tunnel_to(node)) is not None:
                 peers[node] = peer
             else:
@@ -101,7 +101,7 @@ class SilentPeers:
 
     def _pinged_once(self, peers: Mapping[NodeId, Peer], sizes: Mapping[bytes, int]) -> None:
         for node, peer in peers.items():
-            self._record(node, has_answered=bool(sizes.get(peer.key)) and self._is_silent(node))
+            self._record(node, has_answered=bool(sizes.get(peer.key)) and self.is_silent(node))
         self._pausing += peers
         self._next_pings.schedule()
 

@@ -58,7 +58,7 @@ from gary.spec import Spec
 CHANGES_PER_EPOCH = 1000
 CHANGES_PER_EPOCH_MIN = 250
 CHANGES_PER_PROMISE = 10
-"""A deployment with few promises is compacted sooner. That is cheap, and each change takes about 6 KB of memory."""
+"""A deployment with few containers is compacted sooner. That is cheap, and each change takes about 6 KB of memory."""
 SIZE_BYTES_PER_EPOCH = 1 << 20
 """How much obsolete data a document may contain before compaction. It is sent as one message of limited size."""
 ROLLBACK_SIZE_BYTES_MAX = 1 << 20
@@ -71,7 +71,7 @@ STEP_IN_MAX = 10
 
 def changes_allowed(state: State, changes_max: int) -> int:
     """Return how many changes one epoch of a document with this ``state`` should have."""
-    return min(changes_max, max(CHANGES_PER_EPOCH_MIN, CHANGES_PER_PROMISE * len(state.promises)))
+    return min(changes_max, max(CHANGES_PER_EPOCH_MIN, CHANGES_PER_PROMISE * (len(state.promises) + len(state.guests))))
 
 
 def changes_until(epoch: int, node: NodeId, members: Sequence[NodeId], changes_per_epoch: int) -> int:

@@ -80,7 +80,6 @@ BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED,
 # Replicas write maps in name order, so a node's ``breaks`` entry precedes its promises in the same change.
 assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
-STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
 ADDRESSES = "addresses"
 ADOPTIONS = "adoptions"
 BACKUPS = "backups"
@@ -175,58 +174,64 @@ def _is_stated(name: str) -> bool:
 
 def read(replica: Replica) -> tuple[dict[Place, Fact], int]:
     """Return the document's valid facts, sorted by location, and the number of malformed entries."""
-    epoch = epoch_of(replica)
-    facts: dict[Place, Fact] = {}
-    malformed = 0
-    for key, (_, raw) in replica.stamped(CARRIED).items():
-        carried = decode_carried(key, raw)
-        if carried is None or carried[1].epoch >= epoch:
-            malformed += 1
-            continue
-        place, fact = carried
-        facts[place] = max(fact, facts.get(place, fact))
-    for name in STATED:
-        for key, (counter, value) in replica.stamped(name).items():
-            facts[name, key] = Fact(epoch, counter, value)
-    for key, (counter, value) in replica.stamped(META).items():
-        if stated := _place_of(META, key):
-            facts[stated] = Fact(epoch, counter, value)
-    unreadable = [place for place, fact in facts.items() if place[0] == BREAKS and decode_number(fact.value) is None]
-    for place in unreadable:
-        del facts[place]
-    return valid(facts), malformed + len(unreadable)
+    return FactReader(replica).read()
 
 
 class FactReader:
-    """Returns what ``read`` does, but looks only at the registers that were written since its last call."""
+    """Reads a document again and again, and decodes only the registers that were written meanwhile."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._seen: dict[str, dict[str, tuple[int, bytes]]] = {name: {} for name in MAPS}
-        self._facts: Facts = {}
-        self._malformed = 0
+        self._start_over()
 
-    def read(self) -> tuple[Facts, int]:
-        written = list(self._written())
-        # These registers decide about other facts.
-        if any(name in (BREAKS, CARRIED) or (name, key) == (META, EPOCH) for name, key in written):
-            self._facts, self._malformed = read(self._replica)
-            return self._facts, self._malformed
-        epoch, facts = epoch_of(self._replica), dict(self._facts)
-        for name, key in written:
-            if place := _place_of(name, key):
-                facts[place] = Fact(epoch, *self._seen[name][key])
-                if _is_void(facts, place):
-                    del facts[place]
-        is_sorted = list(facts) == list(self._facts)
-        self._facts = facts if is_sorted else dict(sorted(facts.items(), key=itemgetter(0)))
-        return self._facts, self._malformed
+    def _start_over(self) -> None:
+        self._epoch = epoch_of(self._replica)
+        self._seen: dict[str, dict[str, tuple[int, bytes]]] = {name: {} for name in MAPS}
+        self._latest: dict[Place, Fact] = {}
+        """The latest fact at each location, even if it is void."""
+        self._valid: dict[Place, Fact] = {}
+        self._malformed: set[Place] = set()
+
+    def read(self) -> tuple[dict[Place, Fact], int]:
+        """See the function ``read``. The caller must not modify the result."""
+        is_copy_replaced = not self._seen[CARRIED].items() <= self._replica.stamped(CARRIED).items()
+        if is_copy_replaced or self._epoch != epoch_of(self._replica):
+            self._start_over()
+        changed = {place for name, key in self._written() if (place := self._take(name, key))}
+        facts = dict(self._valid)
+        if nodes := {key.partition("/")[0] for name, key in changed if name == BREAKS}:
+            changed.update(place for place in self._latest if place[1].partition("/")[0] in nodes)
+        for place in sorted(changed, key=lambda place: place[0] != BREAKS):  # These decide about the others.
+            facts[place] = self._latest[place]
+            self._malformed.discard(place)
+            if place[0] == BREAKS and decode_number(facts[place].value) is None:
+                self._malformed.add(place)
+            if place in self._malformed or _is_void(facts, place):
+                del facts[place]
+        is_sorted = list(facts) == list(self._valid)
+        self._valid = facts if is_sorted else dict(sorted(facts.items(), key=itemgetter(0)))
+        return self._valid, len(self._malformed)
 
     def _written(self) -> Iterator[Place]:
         for name, seen in self._seen.items():
             if (present := self._replica.stamped(name)) != seen:
-                yield from ((name, key) for key, stamp in present.items() if seen.get(key) is not stamp)
+                yield from ((name, key) for key, stamp in present.items() if seen.get(key) != stamp)
                 seen.update(present)
+
+    def _take(self, name: str, key: str) -> Place | None:
+        """Note the fact in a register, and return its location."""
+        counter, value = self._replica.stamped(name)[key]
+        if name != CARRIED:
+            if place := _place_of(name, key):
+                self._latest[place] = Fact(self._epoch, counter, value)
+            return place
+        carried = decode_carried(key, value)
+        if carried is None or carried[1].epoch >= self._epoch:
+            self._malformed.add((name, key))
+            return None
+        place, fact = carried
+        self._latest[place] = max(fact, self._latest.get(place, fact))
+        return place
 
 
 def _place_of(name: str, key: str) -> Place | None:
