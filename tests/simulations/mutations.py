@@ -286,8 +286,8 @@ MUTATIONS = (
         check="scope",
         bug="changes are sent to nodes that are not members",
         file="gary/core/deployments/documents/document_sync.py",
-        old="{*state.holders, *filter(",
-        new="{*alive, *filter(",
+        old="(*state.holders, *filter(",
+        new="(*cluster.alive, *filter(",
         scenario="no-faults",
     ),
     Mutation(
