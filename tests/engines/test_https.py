@@ -117,14 +117,32 @@ def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_cer
             restart(host, PRESENT)
             hosts.eventually(lambda host=host: hosts.sees(host, three), PATIENCE_S, "it is back")
         (remedy,) = remedies()
+        switch = agent.run("https", "--dry-run", *(() if options else ("--address", address(152))))
+        assert "the proxy will stop serving at" in switch.talk
         started = time.monotonic()
         done = agent.run(*remedy.rpartition(": gary ")[2].split())
         print(done.output, done.talk)
-        assert done.exit_code == 0
+        assert (done.exit_code, "stop serving" in done.talk) == (0, False)
         hosts.eventually(lambda: {certificate(client, ip, acme) for ip in ips} == {before}, PATIENCE_S, "it is kept")
         print(f"the update took {time.monotonic() - started:.1f} s")
         assert all(seen_as(client, ip, "shop.example.com", acme.root) == {client.ip} for ip in ips)
         assert remedies() == []
+    hosts.reset()
+
+
+def test_the_advice_after_a_failure_works_and_a_removed_proxy_can_return_at_another_address(hosts, tmp_path):
+    require_btrfs()
+    (host,) = hosts.start_agents(1)
+    load_nginx([host], tmp_path)
+    with acme_server(hosts, hosts.hosts[3], host.ip, tmp_path) as acme:
+        build_traefik(host, acme, tmp_path / "image")
+        host.docker("run", "--detach", "--name", "other", "--publish", "80:80", "nginx")
+        assert host.agent.run("https").talk.strip().endswith("remove the cause and run: gary https")
+        host.docker("rm", "--force", "other")
+        host.agent.gary("https")
+        host.agent.gary("remove", "edge")
+        done = host.agent.run("https", "--address", address(152))
+        assert (done.exit_code, "stop serving" in done.talk) == (0, False), done.talk
     hosts.reset()
 
 

@@ -12,7 +12,7 @@ from gary.core.deployments.containers.removal import SLACK_S
 from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Mode, Network, Order, Partition, Service, Spec, Update
 from simulations.releases.archive import releases
 from tests.simulations.replicated import database
-from tests.simulations.support import Safely, replace_with_release, settled
+from tests.simulations.support import Safely, cluster_of, replace_with_release, settled
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
 STOP_S = 5.0
@@ -299,3 +299,18 @@ def test_a_replicated_or_global_service_serves_until_its_dependent_has_exited(ki
     cluster.answer(cluster.hosts[0], "start", {"app": "shop"})
     assert cluster.run_until(lambda: len(list(traffic.running())) == len(servers) + 1, 30.0)
     assert safely.violations == []
+
+
+def test_status_does_not_say_that_a_slot_last_ran_on_the_host_that_it_had_left_before():
+    cluster = settled(cluster_of(3, 1), shop(Service("web", image="web")))
+    (lost,) = (host for host in cluster.hosts if [host.name] == cluster.running()["web/1"])
+    cluster.kill(lost, with_host=True)
+    cluster.run(30.0)
+    host, app = cluster.live()[0], {"app": "shop"}
+    cluster.answer(host, "stop", app)
+    cluster.run(10.0)
+    for each in cluster.live():
+        cluster.answer(each, "drain")
+    cluster.answer(host, "start", app)
+    (slot,) = cluster.answer(host, "status", app)["slots"]
+    assert (slot["state"], "last ran" in slot["reason"]) == ("unkept", False)

@@ -29,6 +29,9 @@ from gary.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
 
+RETRY_ADVICE = "gary.retry_advice"
+"""A command that deploys a temporary file puts its own advice under this key of ``context.meta``."""
+
 
 @subcommand(
     "gary deploy",
@@ -213,7 +216,9 @@ def deploy(
             flags |= {"--no-way-back": no_way_back, "--take-over": take_over}
             advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
             if answer.get("created") or planned is not None:
-                advice = f"To retry, fix the file and run: {choice.deploy_command(flags)}"
+                advice = context.meta.get(
+                    RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
+                )
             wait_and_report(client(context), answer, timeout_s, as_json, advice)
         else:
             if not dry_run:

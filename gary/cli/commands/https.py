@@ -11,12 +11,14 @@ from typing import Annotated
 import typer
 
 from gary import operations as ops
-from gary.cli.client import Answer
+from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
-from gary.cli.options import AsJson, client
+from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_document, print_json, print_stdout, wrapped
+from gary.cli.terminal import confirm, print_document, print_json, print_stdout, print_warnings, wrapped
+from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import split_address
+from gary.shell_commands import shell_command
 
 _FORWARDERS_IN_LARGE_CLUSTER = 64
 """A global service cannot have more than twice as many hosts."""
@@ -38,6 +40,7 @@ def https(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
     ] = False,
+    yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
     """Serve the services that have x-gary.domain over HTTPS.
@@ -45,6 +48,8 @@ def https(
     Deploys or updates the application 'edge': Traefik, and a forwarder on ports 80 and 443 that passes on each client's
     address. Traefik gets certificates from Let's Encrypt, whose subscriber agreement you accept by that. If its host
     dies, it starts on another one with the same certificates.
+
+    If you have deployed an edited file as 'edge', this command reverts your edits. 'gary rollback edge' restores them.
     """
     from gary.cli.commands import deploy
     from gary.spec.floating_addresses import checked_address
@@ -61,15 +66,38 @@ def https(
         return
     agent = client(context)
     nodes = [row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive"]
+    if warning := _address_change(agent, address):
+        print_warnings([warning])
+        if not (dry_run or yes):
+            confirm("Continue?")
+    context.meta[deploy.RETRY_ADVICE] = f"To retry, remove the cause and run: {_command(address)}"
     with tempfile.TemporaryDirectory() as directory:
         (file := Path(directory, "edge.yaml")).write_text(_compose_file(address, len(nodes)))
-        deploy.deploy.run(context, file, dry_run=dry_run, as_json=as_json)
+        deploy.deploy.run(context, file, dry_run=dry_run, yes=yes, as_json=as_json)
     if as_json:
         return
     if not dry_run:
         entries = {row["node_name"] for row in agent.call(ops.ENDPOINTS, app="edge")["endpoints"]}
         nodes = [row for row in nodes if row["name"] in entries]
     _print_records(nodes, address)
+
+
+def _command(address: str | None) -> str:
+    return shell_command("gary https {}", {"--address": address})
+
+
+def _address_change(agent: Client, address: str | None) -> str:
+    """Return a warning if the deployed proxy accepts its clients elsewhere than at ``address``."""
+    try:
+        present = [row["address"] for row in agent.call(ops.STATUS, app="edge").get("addresses", ())]
+    except CommandError as error:
+        if error.code is not ErrorCode.NOT_FOUND:
+            raise
+        return ""
+    if present == ([address] if address else []):
+        return ""
+    closed = ", ".join(each for each in present if each != address) or "the hosts' own addresses"
+    return f"the proxy will stop serving at {closed}, so sites are down until their DNS records are changed"
 
 
 def _compose_file(address: str | None, nodes: int = 1) -> str:

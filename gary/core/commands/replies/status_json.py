@@ -524,6 +524,9 @@ def _slot_row(
     holder = assignment.holder
     if holder is not None:
         return _promise_row(state, holder, names, reports)
+    # A node that is down keeps its promise, even if the slot has run elsewhere since.
+    claims = {each.node: each.claim for each in state.by_slot.get(slot, ()) if each.once_healthy}
+    lost = assignment.lost if not claims or max(claims, key=claims.__getitem__) in assignment.lost else ()
     return {
         "slot": slot,
         "service": service_of(slot),
@@ -532,8 +535,8 @@ def _slot_row(
         "node_name": None,
         "generation": None,
         "current": is_completed_and_unassigned(state, assignment),
-        "reason": f"last ran on {', '.join(names(node) for node in assignment.lost)}" if assignment.lost else "",
-        "reason_code": (ReasonCode.OTHER if assignment.lost else ReasonCode.NONE).value,
+        "reason": f"last ran on {', '.join(map(names, lost))}" if lost else "",
+        "reason_code": (ReasonCode.OTHER if lost else ReasonCode.NONE).value,
         "restarts": 0,
         "container": None,
         "ports": [],
