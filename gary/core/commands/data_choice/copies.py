@@ -94,21 +94,21 @@ def copies_of(found: Findings, names: Sequence[str], can_run: Callable[[NodeId],
         recorded = [c for c in recorded if not c.is_deployed or (c.is_apart and can_run(c.node))]
     if not recorded and not has_had_it and not names[0].startswith("/"):
         recorded = [Copy(names[0], node, None, claim=Claim(0, found.own, "1", node)) for node in found.unheard[:1]]
-    copies: dict[object, Copy] = {}
+    copies: list[Copy] = []
     for copy in sorted(recorded, key=lambda each: (each.owner != found.own, -_since_s([each]))):
-        others = [each for each in copies.values() if each.owner != copy.owner]
+        others = [each for each in copies if each.owner != copy.owner]
         is_old = (
             copy.usage is not None
             and not copy.is_deployed
             and _is_unchanged(copy.usage, _since_s(others), found.wall_s)
         )
-        copies.setdefault(copy.place, replace(copy, standing=Standing.PASSED_OVER) if is_old else copy)
+        # Replicas on one host share a volume. Each keeps its record, or another copy could pass for its only data.
+        if all(each.owner == copy.owner and each.index != copy.index for each in copies if each.place == copy.place):
+            copies.append(replace(copy, standing=Standing.PASSED_OVER) if is_old else copy)
     for (node, name), each in ordinary.items():
-        if can_run(node):
-            copies.setdefault(
-                (node, name, ""), Copy(name, node, each.usage, _standing(node, each, recorded, found.wall_s))
-            )
-    return list(copies.values())
+        if can_run(node) and all(copy.place != (node, name, "") for copy in copies):
+            copies.append(Copy(name, node, each.usage, _standing(node, each, recorded, found.wall_s)))
+    return copies
 
 
 def _recorded(
