@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 import msgpack
 import pytest
 
-from crdt import Replica
 from gary.core.deployments.documents import document, document_entries
 from gary.core.deployments.documents.state import PromiseState
 from simulations.checkers import liveness
@@ -223,12 +222,12 @@ def test_writing_a_format_that_releases_cannot_read_is_detected(
         def writes(self) -> Mapping[document_entries.Place, bytes]:
             return {place: in_form(written, place, value) for place, value in super().writes.items()}
 
-    def read_document(replica: Replica) -> tuple[document_entries.Facts, int]:
-        stored, malformed = document_entries.read(replica)
-        understood = {place: replace(fact, value=in_form(read, place, fact.value)) for place, fact in stored.items()}
-        return understood, malformed
+    class FactReader(document.FactReader):
+        def read(self):
+            stored, malformed = super().read()
+            return {at: replace(fact, value=in_form(read, at, fact.value)) for at, fact in stored.items()}, malformed
 
     monkeypatch.setattr(document, "Draft", Draft)
-    monkeypatch.setattr(document, "read", read_document)
+    monkeypatch.setattr(document, "FactReader", FactReader)
     found = Run(from_the_first_release(), until_s=60.0).run_to_completion().findings
     assert {finding.check for finding in found} == {"vacancy"}

@@ -172,11 +172,6 @@ def _is_stated(name: str) -> bool:
     return name not in ("", META, CARRIED)
 
 
-def read(replica: Replica) -> tuple[dict[Place, Fact], int]:
-    """Return the document's valid facts, sorted by location, and the number of malformed entries."""
-    return FactReader(replica).read()
-
-
 class FactReader:
     """Reads a document again and again, and decodes only the registers that were written meanwhile."""
 
@@ -193,7 +188,7 @@ class FactReader:
         self._malformed: set[Place] = set()
 
     def read(self) -> tuple[dict[Place, Fact], int]:
-        """See the function ``read``. The caller must not modify the result."""
+        """Return the valid facts, sorted by location, and the number of malformed entries. Do not modify them."""
         is_copy_replaced = not self._seen[CARRIED].items() <= self._replica.stamped(CARRIED).items()
         if is_copy_replaced or self._epoch != epoch_of(self._replica):
             self._start_over()

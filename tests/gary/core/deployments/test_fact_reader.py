@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
-from gary.core.deployments.documents.document_entries import MAPS, FactReader, read
+from gary.core.deployments.documents.document_entries import MAPS, FactReader
 
 STATED = [("breaks", "a"), ("breaks", "b"), ("promises", "a/web/1"), ("meta", "guests/b/web/1"), ("meta", "epoch")]
 CARRIED = [("carried", f"{by}/{place}") for by in "ab" for place in ("breaks/a", "promises/a/web/1", "guests/b/web/1")]
@@ -20,5 +20,5 @@ def test_a_reader_that_saw_every_change_agrees_with_a_new_one(changes):
     reader = FactReader(replica)
     for change in ([(("meta", "epoch"), msgpack.packb(2))], *changes):
         replica.put(dict(change))
-        (facts, malformed), (expected, count) = reader.read(), read(replica)
+        (facts, malformed), (expected, count) = reader.read(), FactReader(replica).read()
         assert (list(facts.items()), malformed) == (list(expected.items()), count)

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import formats
-from gary.core.deployments.documents.document_entries import read
+from gary.core.deployments.documents.document_entries import FactReader
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
@@ -86,7 +86,7 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
                 write(host.copy, lambda draft: draft.leave())
                 meet(host.copy, hosts[0].copy)
                 gone.append(host)
-        assert list(host.copy.document.facts.items()) == list(read(host.copy.document.replica)[0].items())
+        assert list(host.copy.document.facts.items()) == list(FactReader(host.copy.document.replica).read()[0].items())
     staying = [host for host in hosts if host not in gone]
     settle(staying)
     assert_sound(staying)
