@@ -117,8 +117,6 @@ def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_cer
             restart(host, PRESENT)
             hosts.eventually(lambda host=host: hosts.sees(host, three), PATIENCE_S, "it is back")
         (remedy,) = remedies()
-        switch = agent.run("https", "--dry-run", *(() if options else ("--address", address(152))))
-        assert "the proxy will stop serving at" in switch.talk
         started = time.monotonic()
         done = agent.run(*remedy.rpartition(": gary ")[2].split())
         print(done.output, done.talk)
@@ -127,6 +125,11 @@ def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_cer
         print(f"the update took {time.monotonic() - started:.1f} s")
         assert all(seen_as(client, ip, "shop.example.com", acme.root) == {client.ip} for ip in ips)
         assert remedies() == []
+
+        switch = agent.run("https", *(() if options else ("--address", address(152))))
+        assert (switch.exit_code, "the proxy will stop serving at" in switch.talk) == (0, True), switch.talk
+        ip = three[0].ip if options else address(152)
+        hosts.eventually(lambda: certificate(client, ip, acme) == before, PATIENCE_S, "the other mode serves")
     hosts.reset()
 
 

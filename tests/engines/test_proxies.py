@@ -141,9 +141,13 @@ def test_a_site_sees_the_clients_address_and_no_client_or_container_can_claim_an
     assert "192.168.1.2" not in sites.logged_clients("/forged")
 
 
+def test_the_forwarder_of_an_address_runs_on_traefiks_host_and_cannot_read_the_keys(sites):
+    (forwarder,) = (each for each in sites.proxy_host.running() if each.slot == "forwarder/1")
+    assert "denied" in sites.proxy_host.docker("exec", forwarder.id, "sh", "-c", "cat /certificates/acme.json 2>&1; :")
+
+
 def test_an_ipv6_client_does_not_pass_for_one_of_the_lan(sites):
-    (entry,) = (host for host in sites.live for each in host.running() if each.slot == "forwarder/1")
-    (seen,) = seen_as(entry, "::1", "shop.example.com", sites.acme.root)
+    (seen,) = seen_as(sites.proxy_host, "::1", "shop.example.com", sites.acme.root)
     assert not ip_address(seen).is_private
 
 

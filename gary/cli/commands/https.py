@@ -102,7 +102,11 @@ def _address_change(agent: Client, address: str | None) -> str:
 
 def _compose_file(address: str | None, nodes: int = 1) -> str:
     if address is not None:
-        placement = f"x-gary:\n      address: {json.dumps(address)}"
+        placement = (
+            "# Sharing the volume keeps it on Traefik's host. Its user cannot read the keys.\n"
+            '    volumes: ["certificates:/certificates:ro"]\n'
+            f"    x-gary:\n      address: {json.dumps(address)}"
+        )
     elif nodes > 2 * _FORWARDERS_IN_LARGE_CLUSTER:
         placement = f"deploy:\n      replicas: {_FORWARDERS_IN_LARGE_CLUSTER}"
     else:
