@@ -1,7 +1,7 @@
 """Forwards a query to upstream DNS servers.
 
 A container's own servers are queried from its network namespace, and never from the host's if that fails. The host's
-servers are queried from the host, and so are loopback addresses.
+servers are queried from the host, and so are loopback addresses, and IPv6 servers of a container without IPv6.
 
 As in Docker's embedded DNS server, the servers are tried in order, over the client's protocol. An error, SERVFAIL or
 REFUSED leads to the next one. Docker's server is in front of this one and waits 4 s, so all attempts share that time.
