@@ -131,7 +131,7 @@ BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),
     "operating/simulating.md": (("run", example_run), ("faults", faults)),
-    "measurements.md": (
+    "internals/lifeguard.md": (
         ("accuracy", lifeguard(accuracy_markdown)),
         ("cost", lifeguard(cost_markdown)),
     ),
