@@ -263,6 +263,22 @@ def test_a_rolling_update_does_not_wait_for_a_broken_host(cluster: Cluster, faul
     assert cluster.run_until(lambda: runs_new(cluster, cluster.hosts, before) and has_recovered(cluster), 30.0, 1.0)
 
 
+@pytest.mark.parametrize("has_networks", [False, True])
+def test_a_replica_that_cannot_record_its_update_keeps_running_while_the_next_one_fails(has_networks: bool) -> None:
+    settings = {"replicas_per_node_max": 1, "healthcheck": CHECK}
+    cluster = settled(cluster_of(3, seed=1, has_private_networks=has_networks), app(3, **settings))
+    first, second = (split(cluster, slot)[0] for slot in ("web/1", "web/2"))
+    old = {host: set(host.engine.living(cluster.clock.now)) for host in cluster.hosts}
+    for host in cluster.hosts:
+        host.engine.behave("bad", Behaviour(healthy_after_s=-1.0, ends_after_s=3.0))
+    repair = inject(cluster, DiskFull(), first)
+    assert cluster.deploy(second, app(3, image="bad", **settings)).error is None
+    cluster.run(20.0)
+    repair()
+    cluster.run(20.0)
+    assert [host for host in cluster.hosts if old[host].isdisjoint(host.engine.living(cluster.clock.now))] == [second]
+
+
 def runs_new(cluster: Cluster, hosts: list[Host], before: dict[str, float]) -> bool:
     return all(set(host.engine.living(cluster.clock.now)) - before.keys() for host in hosts)
 

@@ -252,7 +252,7 @@ class SlotSupervisor:
         self._operations.retain(own_slots)
         self._manual_stops.retain(own_slots - paused.keys())
         self._schedules.retain(own_slots)
-        self._updater.retain(state, own_slots)
+        self._updater.retain(state, own_slots, is_on_disk=not self._replication.unwritten)
         self._outages.observe_engines(state)
         own = state.promises_of(self._node.node)
         self._node.failures.observe(
@@ -420,6 +420,8 @@ class SlotSupervisor:
         if state.take_over and state.effective and not state.is_current(promise):  # Nothing runs, so nothing rolls.
             self.restart_states.pop(promise.slot, None)
             return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
+        if previous := self._updater.undo_move(state, view, promise.slot):
+            return previous
         is_held = cannot_update(state, view, promise) or promise.slot in self._manual_stops
         update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
@@ -591,7 +593,7 @@ class SlotSupervisor:
         seen = {slot: [c for c in present if c not in draining] for slot, present in seen.items()}
         # A new container that is not running yet needs the address and the ports of the draining one, so it waits.
         serving = {promise.slot for promise in state.promises_of(self._node.node) if serves(promise)}
-        held = {container.labels.slot for container in draining} - serving
+        held = {*self._updater.unwritten, *(container.labels.slot for container in draining)} - serving
         self._stop_outdated_attachments(state, wanted, containers)
         being_read = self._node.failures.being_read(self._id)
         for operation in operations(

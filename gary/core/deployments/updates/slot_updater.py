@@ -36,6 +36,7 @@ from gary.core.deployments.scheduling.assignment import (
     reason_not_to_start,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.updates.choose_settings import starts_first
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replacements import (
@@ -80,6 +81,8 @@ class SlotUpdater:
         self._replacements = Replacements(id, here, self._monitor, ENGINE_FAILOVER_S)
         self._slow_stops: dict[Slot, float] = {}
         """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
+        self._unwritten: dict[Slot, tuple[Promise, RestartState]] = {}
+        """For each serving slot whose move to the new generation is not on disk yet, its state before the move."""
 
     @property
     def starting_first(self) -> StartFirst:
@@ -91,13 +94,29 @@ class SlotUpdater:
         """Whether a replacement container is being created."""
         return bool(self._replacements.creating)
 
-    def retain(self, state: State, slots: set[Slot]) -> None:
+    @property
+    def unwritten(self) -> Collection[Slot]:
+        """The slots whose old container must keep running, because their move may still be undone."""
+        return self._unwritten.keys()
+
+    def retain(self, state: State, slots: set[Slot], *, is_on_disk: bool) -> None:
         """Forget the updates of all slots except ``slots``, and the updates that a later deploy has superseded."""
+        self._unwritten = {slot: old for slot, old in self._unwritten.items() if slot in slots and not is_on_disk}
         self._start_first.forget_outdated(state, self._node.node)
         self._slow_stops = {slot: at for slot, at in self._slow_stops.items() if slot in slots}
         self._replacements.forget_outdated(state, slots)
 
     # Promises
+
+    def undo_move(self, state: State, view: ClusterView, slot: Slot) -> Promise | None:
+        """Return the slot's previous promise if the other nodes now skip the slot without knowing of its move.
+
+        They update the next slot instead, so stopping this one too would exceed the update's parallelism.
+        """
+        if slot not in self._unwritten or not cannot_update(state, view, self._unwritten[slot][0]):
+            return None
+        promise, self._restart_states[slot] = self._unwritten.pop(slot)
+        return promise
 
     def advance(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
@@ -159,6 +178,8 @@ class SlotUpdater:
             if not cause:
                 return self._moved_start_first(state, promise, containers.get(slot, ()), now, wake_up)
             self._node.events.tell(kind, f"cannot use start-first: {cause}", deployment=state.name, slot=slot)
+        if is_serving and is_running:
+            self._unwritten[slot] = promise, self._restart_states.get(slot, RestartState())
         self._slow_stops[slot] = now + SLOW_STOP_S
         wake_up.by(now + SLOW_STOP_S)
         return self._updated(state, promise, container)
