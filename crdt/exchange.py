@@ -4,7 +4,7 @@ Automerge's own sync protocol is not used: it stalls forever after one lost mess
 n(n-1) messages. Instead:
 
 - The author pushes a new change to all peers (called ``fellows`` in this API). If there are many, it pushes to about
-  log2 n of them, and each peer relays a change that is new to it, once, to as many.
+  log2 n of them, and each peer relays a change that is new to it, once, to three fixed neighbours.
 - On a slow timer, each replica compares its heads (the hashes of its latest changes) with two peers. The replica that
   is behind requests the missing changes. Equal heads get no reply, so an idle document costs only these comparisons.
 
@@ -12,7 +12,7 @@ Convergence needs no state about peers, so any message may be lost or duplicated
 message is answered only with kinds that come later in this order (see ``HeadsPurpose``):
 
     compare, probe -> repair + acknowledge | request        push -> acknowledge, relays | request (if changes wait)
-    request -> repair, counter-request                      repair -> acknowledge
+    request -> repair, counter-request                      repair -> acknowledge, relays (if changes waited)
     counter-request -> repair                               acknowledge -> nothing
 
 Heads also serve as acknowledgements. They are sent only after the caller has persisted the changes, so a peer whose
@@ -26,6 +26,7 @@ Maintenance" (1987), call the two mechanisms rumor mongering and anti-entropy.
 from __future__ import annotations
 
 import random
+from bisect import bisect
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from math import ceil, log2
@@ -33,10 +34,11 @@ from math import ceil, log2
 from crdt.errors import MalformedMessage
 from crdt.history import Permit
 from crdt.messages import Heads, HeadsPurpose, MessageLimits, Push, PushPurpose, decode_message
-from crdt.replica import Applied, Refusal, Replica
+from crdt.replica import Refusal, Replica
 
 _WANTS_ACKNOWLEDGEMENT = (PushPurpose.PUBLISH, PushPurpose.SPREAD, PushPurpose.REPAIR)
 _IS_RELAYED = (PushPurpose.SPREAD, PushPurpose.RELAY)
+_NEIGHBOURS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,8 +91,14 @@ class Exchange:
     node gets a reply.
     """
 
-    def __init__(self, replica: Replica, rng: random.Random, config: ExchangeConfig | None = None) -> None:
-        """Create the sync state for ``replica``, which can be swapped for another replica of the same document."""
+    def __init__(
+        self, replica: Replica, rng: random.Random, config: ExchangeConfig | None = None, name: str = ""
+    ) -> None:
+        """Create the sync state for ``replica``, which can be swapped for another replica of the same document.
+
+        ``name`` is how the peers list this node. Without it, the node has no neighbours, and relays to random peers.
+        """
+        self._name = name
         self.replica = replica
         self._rng = rng
         self._config = config or ExchangeConfig()
@@ -160,8 +168,12 @@ class Exchange:
         self._acknowledged.pop(fellow, None)
 
     def _handle_push(self, sender: str, push: Push, fellows: Sequence[str], permit: Permit) -> Received:
+        waited = self.replica.waiting
         applied = self.replica.apply(push.changes, permit)
-        outgoing = self._relays(sender, push, applied, fellows)
+        # A change that had to wait for a repair has not been relayed yet.
+        is_late = self.replica.waiting < waited and len(fellows) > self._config.push_all_max
+        is_relayed = applied.changes and (push.purpose in _IS_RELAYED or is_late)
+        outgoing = self._relays(sender, applied.changes, fellows) if is_relayed else []
         if sender in fellows:
             if applied.waiting and push.purpose is not PushPurpose.REPAIR:
                 outgoing.append(Outgoing(sender, self._heads(HeadsPurpose.REQUEST)))
@@ -169,15 +181,10 @@ class Exchange:
                 outgoing.append(Outgoing(sender, self._heads(HeadsPurpose.ACKNOWLEDGE)))
         return Received(applied.changes, tuple(outgoing), applied.waiting, applied.refused)
 
-    def _relays(self, sender: str, push: Push, applied: Applied, fellows: Sequence[str]) -> list[Outgoing]:
-        if push.purpose not in _IS_RELAYED or not applied.changes:
-            return []
+    def _relays(self, sender: str, changes: Sequence[bytes], fellows: Sequence[str]) -> list[Outgoing]:
         others = [fellow for fellow in fellows if fellow != sender]
-        return [
-            outgoing
-            for piece in self._pieces(applied.changes)
-            for outgoing in _to_each(self._sample_peers(others), Push(PushPurpose.RELAY, piece))
-        ]
+        chosen = sorted(_neighbours(self._name, fellows) - {sender}) if self._name else self._sample_peers(others)
+        return [each for piece in self._pieces(changes) for each in _to_each(chosen, Push(PushPurpose.RELAY, piece))]
 
     def _handle_heads(self, sender: str, received: Heads) -> list[Outgoing]:
         self._remember(sender, received.heads)
@@ -241,6 +248,17 @@ class Exchange:
     def _forget_others(self, fellows: Iterable[str]) -> None:
         for former in self._acknowledged.keys() - set(fellows):
             del self._acknowledged[former]
+
+
+def _neighbours(name: str, fellows: Sequence[str]) -> set[str]:
+    """Return the peers that follow ``name`` in the sorted ring at growing distances: 1, 5 and 22 among 100.
+
+    The first makes a change reach every peer. The others shorten its path, and lead around peers that have just died.
+    Fixed neighbours also need few connections.
+    """
+    ring = sorted(fellows)
+    distances = (ceil(len(ring) ** (step / _NEIGHBOURS)) for step in range(_NEIGHBOURS) if ring)
+    return {ring[(bisect(ring, name) + distance - 1) % len(ring)] for distance in distances}
 
 
 def _to_each(fellows: Iterable[str], push: Push) -> list[Outgoing]:

@@ -22,10 +22,14 @@ class Group:
 
     size: int
     config: ExchangeConfig = field(default_factory=ExchangeConfig)
+    has_names: bool = True
 
     def __post_init__(self) -> None:
         self.exchanges = {
-            f"{number:03}": Exchange(replica(number), random.Random(number), self.config) for number in range(self.size)
+            f"{number:03}": Exchange(
+                replica(number), random.Random(number), self.config, f"{number:03}" * self.has_names
+            )
+            for number in range(self.size)
         }
         self.under_way: list[tuple[str, Outgoing]] = []
         self.sent = 0
@@ -92,7 +96,7 @@ def test_equal_replicas_are_silent() -> None:
 
 
 def test_among_many_a_change_is_spread_by_relays_with_few_messages() -> None:
-    group = Group(50)
+    group = Group(50, has_names=False)
     group.write(0, "a", b"1")
     group.deliver_all()
     reached = sum(exchange.replica.change_count for exchange in group.exchanges.values())
@@ -102,6 +106,26 @@ def test_among_many_a_change_is_spread_by_relays_with_few_messages() -> None:
         for number in range(50):
             group.compare(number)
         group.deliver_all()
+    assert group.equal()
+
+
+@given(st.integers(10, 128), st.data())
+def test_neighbours_bring_a_change_to_every_peer_although_one_has_just_died(size, data):
+    group = Group(size)
+    author, dead = data.draw(st.lists(st.integers(0, size - 1), min_size=2, max_size=2, unique=True))
+    group.write(author, "a", b"1")
+    while group.under_way:
+        group.under_way.pop(0) if int(group.under_way[0][1].to) == dead else group.deliver(0)
+    assert sum(exchange.replica.change_count for exchange in group.exchanges.values()) == size - 1
+    assert group.sent <= 3 * size + 2 * ceil(log2(size))
+
+
+def test_a_change_that_waited_for_a_lost_one_is_relayed_after_the_repair():
+    group = Group(30)
+    group.write(0, "a", b"1")
+    group.under_way.clear()
+    group.write(0, "b", b"2")
+    group.deliver_all()
     assert group.equal()
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
-from crdt import CorruptReplica, Exchange, ExchangeConfig, Outgoing
+from crdt import CorruptReplica, Exchange, Outgoing
 from gary import formats
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import (
@@ -92,7 +92,7 @@ class Replication:
         self.is_synced = self.is_synced_with_all = not is_restored
         self.durable_promises = self._promised() if is_restored else frozenset()
         self.durable_homes = self._homes() if is_restored else frozenset()
-        self._exchange = Exchange(document.replica, here.rng, ExchangeConfig())
+        self._exchange = Exchange(document.replica, here.rng, name=here.node)
         self._outbox = WriteQueue(here.next_number, here.emit)
         self.is_writing_own = False
         """Whether this node has made a change since all writes were last on disk."""
@@ -662,7 +662,7 @@ class Replication:
         """Switch to ``document``, which is from a later epoch, and copy into it the facts that only this node has."""
         changes = document.commit_all(facts_to_copy(self.document, document, self._slots_here()))
         self.document = document
-        self._exchange = Exchange(document.replica, self._node.rng, ExchangeConfig())
+        self._exchange = Exchange(document.replica, self._node.rng, name=self._node.node)
         heads = document.replica.heads()
         for wait in self._waits:
             wait.heads = heads
