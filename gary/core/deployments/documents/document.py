@@ -16,9 +16,10 @@ network. The facts are decoded into a ``state.State``.
   releases/<node>/<slot>                 an operator released a slot reserved for a down node; by any member
   operators/<instance>/<key>             an operator that may manage the instance through non-member nodes; by
                                          any member, which records its own id
-  breaks/<node>, carried/<node>/...      see ``facts``; only by <node>
+  breaks/<node>, carried/<node>/...      see ``document_entries``; only by <node>
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
+  takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``adopted_slots``; only by <node>
   findings/<node>                        see ``data_findings``; only by <node>
   hostnames/<node>/<slot>                see ``hostname_records``; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
@@ -48,8 +49,7 @@ For forward compatibility, a reader preserves and passes on unknown fields, stat
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from collections.abc import Iterator, Mapping
 
 from crdt import Replica
 from gary import formats
@@ -61,6 +61,7 @@ from gary.core.deployments.data.move_records import (
     decode_reply,
 )
 from gary.core.deployments.data.take_over_records import decode_take_over
+from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
     ADOPTIONS,
@@ -110,7 +111,6 @@ from gary.core.deployments.documents.document_entries import (
 )
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import (
-    UNREADABLE,
     lamport_in,
     latest_homes,
     pack,
@@ -155,8 +155,6 @@ from gary.identity import NodeId, slot_order
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
 
-T = TypeVar("T")
-
 
 class Document:
     """A deployment's replicated document. It is read as a ``State`` and written by committing a ``Draft``."""
@@ -168,7 +166,7 @@ class Document:
         self._state = State()
         self._facts: Facts = {}
         self._reader = FactReader(replica)
-        self._decoded: dict[tuple[str, str, bytes], Any] = {}
+        self._decoded = DecodedFacts()
 
     def draft(self) -> Draft:
         breaks = self.facts.get((BREAKS, self.node))
@@ -242,31 +240,11 @@ class Document:
             self._heads = heads
 
     def _read(self) -> tuple[State, Facts]:
-        seen: dict[tuple[str, str, bytes], Any] = {}
         facts, malformed = self._reader.read()
-        raws: dict[str, list[tuple[str, bytes]]] = {}
-        for (map, key), fact in facts.items():
-            raws.setdefault(map, []).append((key, fact.value))
-
-        def registers(name: str, decode: Callable[[str, bytes], T]) -> list[T]:
-            nonlocal malformed
-            values: list[T] = []
-            for key, raw in raws.get(name, ()):
-                token = (name, key, raw)
-                if token in self._decoded:
-                    value = self._decoded[token]
-                else:
-                    try:
-                        value = decode(key, raw)
-                    except UNREADABLE:
-                        value = None
-                seen[token] = value
-                if value is None:
-                    malformed += 1
-                else:
-                    values.append(value)
-            return values
-
+        if self._reader.changed is None:
+            self._decoded = DecodedFacts()
+        self._decoded.update(facts, facts if self._reader.changed is None else self._reader.changed)
+        registers = self._decoded.of_kind
         members = dict(registers(MEMBERS, read_membership))
         # A node that returns with an old document may make a promise before it learns that it has left.
         left = {node for node, membership in members.items() if membership.role is Role.LEFT}
@@ -277,32 +255,32 @@ class Document:
         state = State(
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
-            numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, unpack(raw)))),
+            numberings=registers(NUMBERS, lambda key, raw: decode_numbering(key, unpack(raw))),
             homes=latest_homes([*registers(HOMES, read_home), *registers(REDEPLOYED, read_copy_of_home)]),
-            hostname_records=tuple(registers(HOSTNAMES, read_hostname)),
+            hostname_records=registers(HOSTNAMES, read_hostname),
             data_findings=tuple(each for found in registers(FINDINGS, read_findings) for each in found),
-            located=tuple(registers(VOLUMES, read_location)),
-            moves=tuple(registers(MOVES, read_move)),
-            take_overs=tuple(registers(TAKE_OVERS, lambda key, raw: decode_take_over(unpack(raw)))),
+            located=registers(VOLUMES, read_location),
+            moves=registers(MOVES, read_move),
+            take_overs=registers(TAKE_OVERS, lambda key, raw: decode_take_over(unpack(raw))),
             adoptions=frozenset(registers(ADOPTIONS, read_adoption)),
-            sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], unpack(raw)))),
-            receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], unpack(raw)))),
-            groups=tuple(registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], unpack(raw)))),
+            sends=registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], unpack(raw))),
+            receives=registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], unpack(raw))),
+            groups=registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], unpack(raw))),
             history={record.generation: record for record in history},
-            backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, unpack(raw)))),
-            restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw)))),
-            drills=tuple(registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw)))),
+            backups=registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, unpack(raw))),
+            restores=registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw))),
+            drills=registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw))),
             lineage=max(registers(LINEAGES, lambda key, raw: decode_lineage(key, unpack(raw))), default=None),
-            memory_records=tuple(registers(MEMORY, lambda key, raw: decode_memory(key, unpack(raw)))),
-            endings=tuple(registers(ENDINGS, read_terminal_status)),
-            runs=tuple(registers(RUNS, lambda key, raw: decode_runs(key, unpack(raw)))),
-            holds=tuple(registers(HOLDS, lambda key, raw: decode_hold(key, unpack(raw)))),
-            trials=tuple(registers(TRIALS, read_update_status)),
-            rollbacks=tuple(registers(ROLLBACKS, read_rollback)),
-            ranges=tuple(registers(RANGES, read_range)),
+            memory_records=registers(MEMORY, lambda key, raw: decode_memory(key, unpack(raw))),
+            endings=registers(ENDINGS, read_terminal_status),
+            runs=registers(RUNS, lambda key, raw: decode_runs(key, unpack(raw))),
+            holds=registers(HOLDS, lambda key, raw: decode_hold(key, unpack(raw))),
+            trials=registers(TRIALS, read_update_status),
+            rollbacks=registers(ROLLBACKS, read_rollback),
+            ranges=registers(RANGES, read_range),
             subnets=tuple(claim for claims in registers(SUBNETS, read_subnets) for claim in claims),
-            virtuals=tuple(registers(VIRTUALS, read_virtual)),
-            addresses=tuple(registers(ADDRESSES, read_address)),
+            virtuals=registers(VIRTUALS, read_virtual),
+            addresses=registers(ADDRESSES, read_address),
             guests=tuple(endpoint for found in registers(GUESTS, read_shared_endpoints) for endpoint in found),
             removed=frozenset(registers(REMOVED, read_removed)),
             members=members,
@@ -311,9 +289,8 @@ class Document:
             calling=dict(registers(CALLING, read_calling)),
             releases=frozenset((node, slot) for node, slot, is_valid in registers(RELEASES, read_release) if is_valid),
             grants=dict(registers(OPERATORS, read_grant)),
-            malformed=malformed,
+            malformed=malformed + len(self._decoded.unreadable),
             format=format,
             void_lamport=max((lamport_in(raw) for raw in self._void_promises(facts)), default=0),
         )
-        self._decoded = seen
         return state, facts

@@ -1,7 +1,7 @@
 """Read the facts (key-value entries) of a deployment's document, including those copied from earlier epochs.
 
 About every 1,000 changes the members compact the document: they continue in a new, empty one, called the next epoch,
-which drops the history (see ``epochs``). A node copies the facts of other nodes as ``carried`` facts. It writes them
+which drops the history. A node copies the facts of other nodes as ``carried`` facts. It writes them
 under its own keys, each with the epoch and counter at which the author wrote it. So no node ever writes under another
 node's keys (rule 1), and the latest of several copies wins. A fact that its author writes in the current epoch is later
 than all copies.
@@ -177,6 +177,8 @@ class FactReader:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
+        self.changed: set[Place] | None = None
+        """The locations that the last ``read`` may have changed, or None if it has read the whole document."""
         self._start_over()
 
     def _start_over(self) -> None:
@@ -193,7 +195,7 @@ class FactReader:
         if is_copy_replaced or self._epoch != epoch_of(self._replica):
             self._start_over()
         changed = {place for name, key in self._written() if (place := self._take(name, key))}
-        facts = dict(self._valid)
+        facts, self.changed = dict(self._valid), changed if self._valid else None
         if nodes := {key.partition("/")[0] for name, key in changed if name == BREAKS}:
             changed.update(place for place in self._latest if place[1].partition("/")[0] in nodes)
         for place in sorted(changed, key=lambda place: place[0] != BREAKS):  # These decide about the others.

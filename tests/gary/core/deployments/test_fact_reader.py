@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS, FactReader
 
 STATED = [("breaks", "a"), ("breaks", "b"), ("promises", "a/web/1"), ("meta", "guests/b/web/1"), ("meta", "epoch")]
@@ -17,8 +18,9 @@ writes = st.tuples(st.sampled_from(STATED), numbers) | st.tuples(st.sampled_from
 @given(st.lists(st.lists(writes, max_size=3), max_size=12))
 def test_a_reader_that_saw_every_change_agrees_with_a_new_one(changes):
     replica = Replica(b"a" * 24, MAPS)
-    reader = FactReader(replica)
+    reader, document = FactReader(replica), Document(replica, "a")
     for change in ([(("meta", "epoch"), msgpack.packb(2))], *changes):
         replica.put(dict(change))
         (facts, malformed), (expected, count) = reader.read(), FactReader(replica).read()
         assert (list(facts.items()), malformed) == (list(expected.items()), count)
+        assert document.state == Document(replica, "a").state

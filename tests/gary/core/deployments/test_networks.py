@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import formats
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import FactReader
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.deployments.networks.address_allocation import is_occupied
@@ -87,6 +88,7 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
                 meet(host.copy, hosts[0].copy)
                 gone.append(host)
         assert list(host.copy.document.facts.items()) == list(FactReader(host.copy.document.replica).read()[0].items())
+        assert host.copy.document.state == Document(host.copy.document.replica, host.copy.document.node).state
     staying = [host for host in hosts if host not in gone]
     settle(staying)
     assert_sound(staying)
