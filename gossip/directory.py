@@ -31,7 +31,7 @@ class Advertisement:
     @property
     def size_bytes(self) -> int:
         """The approximate size of the advertisement, both encoded and in memory."""
-        return len(self.body) + sum(len(name.encode()) + 3 for name in self.names)
+        return len(self.body) + len("".join(self.names).encode()) + 3 * len(self.names)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,11 +90,10 @@ class Directory:
             return False
         self._publications[node] = publication
         self._size_bytes += publication.advertisement.size_bytes - (held.advertisement.size_bytes if held else 0)
-        self._unlist(node, held.advertisement.names if held else (), keep=frozenset(publication.advertisement.names))
-        for name in publication.advertisement.names:
-            nodes = self.responsible(name)
-            if node not in nodes:
-                self._nodes_by_name[name] = tuple(sorted((*nodes, node)))
+        before, names = frozenset(held.advertisement.names if held else ()), frozenset(publication.advertisement.names)
+        self._unlist(node, before - names)
+        for name in sorted(names - before):
+            self._nodes_by_name[name] = tuple(sorted((*self.responsible(name), node)))
         return True
 
     def forget(self, node: str) -> None:
@@ -102,7 +101,7 @@ class Directory:
         held = self._publications.pop(node)
         if held:
             self._size_bytes -= held.advertisement.size_bytes
-            self._unlist(node, held.advertisement.names)
+            self._unlist(node, frozenset(held.advertisement.names))
 
     def adopt(self, other: Directory) -> None:
         """Replace all advertisements with those of ``other``. They are shared, so ``other`` must not change."""
@@ -123,12 +122,9 @@ class Directory:
         """Remove and return the advertisement that was buffered while ``node`` was unknown, or None."""
         return self._orphans.pop(node, None)
 
-    def _unlist(self, node: str, names: tuple[str, ...], *, keep: frozenset[str] = frozenset()) -> None:
-        for name in names:
-            nodes = self.responsible(name)
-            if name in keep or node not in nodes:
-                continue
-            left = tuple(other for other in nodes if other != node)
+    def _unlist(self, node: str, names: frozenset[str]) -> None:
+        for name in sorted(names):
+            left = tuple(other for other in self.responsible(name) if other != node)
             if left:
                 self._nodes_by_name[name] = left
             else:

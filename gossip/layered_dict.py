@@ -39,7 +39,7 @@ class Layered(Generic[K, V]):
         return self._size
 
     def __contains__(self, key: K) -> bool:
-        return self.get(key) is not None
+        return key in self._own or (key in self._base and key not in self._removed)
 
     def __getitem__(self, key: K) -> V:
         value = self.get(key)

@@ -19,6 +19,10 @@ PAUSE_S_MAX: Final = 1.0
 """Shorter than ``DRAIN_S``, so that all members take a container out of service before it stops."""
 
 
+def pause_for_peers_s(peers: int) -> float:
+    return peers * PAUSE_PER_PEER_S if peers >= MANY_PEERS else 0.0
+
+
 class Batching:
     """The pause after a round of work. ``resume`` is called at its end, if news has waited for that."""
 
@@ -28,12 +32,11 @@ class Batching:
         self._paused_until = -math.inf
         self._timer: int | None = None
 
-    def pause(self, peers: int) -> None:
+    def pause(self, pause_s: float) -> None:
         """Begin a pause, because all news so far has been handled."""
         if self._timer is not None:
             self._clock.forget(self._timer)
-        pause_s = min(PAUSE_S_MAX, peers * PAUSE_PER_PEER_S) if peers >= MANY_PEERS else 0.0
-        self._paused_until, self._timer = self._clock.now + pause_s, None
+        self._paused_until, self._timer = self._clock.now + min(pause_s, PAUSE_S_MAX), None
 
     def defer(self) -> bool:
         """Leave news to the end of the pause. Return False if there is none, so that the caller must handle it now."""

@@ -48,7 +48,7 @@ class Cluster:
     """The known status of all nodes, including this one (``node``).
 
     ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival. ``revision`` grows
-    with every change other than of free capacity, so that results derived from ``view`` can be cached.
+    with every change other than of free capacity or suspicion, so that results derived from ``view`` can be cached.
     ``faults``, ``overloads`` and ``unreachable``: see ``ClusterView``.
     """
 
@@ -71,6 +71,9 @@ class Cluster:
         self.paths: Mapping[NodeId, PathReport] = {}
         self.left: frozenset[NodeId] = frozenset()
         """The nodes that left the cluster deliberately."""
+        self.unresponsive: set[NodeId] = set()
+        """The nodes that gossip suspects or has declared dead."""
+        self.status_changes = 0
         self.awaited: frozenset[NodeId] = frozenset()
         """The nodes whose agent is down but whose host is up, so that they may be back soon."""
         self.given_up: frozenset[NodeId] = frozenset()
@@ -133,8 +136,14 @@ class Cluster:
 
     def update(self, node: NodeId, status: Status, boot_epoch: int, now: float) -> NodeChange:
         """Record a peer's status as reported by gossip, and return how it changed."""
-        self.revision += 1
+        self.status_changes += 1
+        if status in (Status.SUSPECT, Status.DEAD):
+            self.unresponsive.add(node)
+        else:
+            self.unresponsive.discard(node)
         before = self.alive.get(node)
+        if not status.live or before != boot_epoch:
+            self.revision += 1
         if (status is Status.LEFT) is not (node in self.left):
             self.left ^= {node}
         if status is not Status.DEAD:
@@ -267,6 +276,7 @@ class Cluster:
         self._silent.discard(node)
         self._returned.discard(node)
         self._vanished.pop(node, None)
+        self.unresponsive.discard(node)
         self.zones.forget(node)
         self._known_before -= {node}
         profile = self._profiles.pop(node)
@@ -494,16 +504,22 @@ class Cluster:
         return frozenset(node for node in self._older if node in self.alive and self.reads(node) < format)
 
     def _eligible(self, service: Service, state: State) -> tuple[NodeId, ...]:
-        """Return the nodes that should run the global ``service``. A peer is judged once per state and profile."""
-        judged = state.eligible_peers.setdefault(service.name, {})
-        found = []
-        for node in sorted(self.alive):
-            profile = self._profiles.get(node)
-            if node == self._node or node not in judged or judged[node][0] is not profile:
-                judged[node] = profile, self._is_eligible(node, service, state)
-            if judged[node][1]:
-                found.append(node)
-        return tuple(found)
+        """Return the nodes that should run the global ``service``, sorted."""
+        known = self._eligible_peers(service, state)
+        return tuple(sorted((*known, self._node))) if self._is_eligible(self._node, service, state) else known
+
+    def _eligible_peers(self, service: Service, state: State) -> tuple[NodeId, ...]:
+        """A peer is judged once per state and profile, and the list is kept until the cluster changes."""
+        revision, found, judged = state.eligible_peers.get((self._node, service.name), (-1, (), {}))
+        if revision != self.revision:
+            peers = sorted(node for node in self.alive if node != self._node)
+            for node in peers:
+                profile = self._profiles.get(node)
+                if node not in judged or judged[node][0] is not profile:
+                    judged[node] = profile, self._is_eligible(node, service, state)
+            found = tuple(node for node in peers if judged[node][1])
+            state.eligible_peers[self._node, service.name] = self.revision, found, judged
+        return found
 
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
         """Whether ``node`` should run the global ``service``. A node keeps its replica while its engine is down."""

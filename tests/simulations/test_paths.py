@@ -178,3 +178,14 @@ def test_a_path_that_breaks_because_its_host_has_died_is_not_published(
     cluster = running(EVERYWHERE, 4)
     cluster.kill(cluster.hosts[-1])
     assert not cluster.run_until(lambda: any(node_of(host).cluster.paths for host in cluster.live()), 12.0)
+
+
+def test_a_large_cluster_publishes_a_broken_path_only_after_gossip_has_dealt_with_its_dead_hosts(monkeypatch) -> None:
+    monkeypatch.setattr("simulations.tunnels.DETECTION_S", 1.0)
+    monkeypatch.setattr("gary.core.networks.paths.MANY_PEERS", 2)
+    cluster = running(EVERYWHERE, 4)
+    one, other, _, dead = cluster.hosts
+    cluster.wire.limit((lambda *ends: {*ends} == {one.address, other.address}, 0))
+    cluster.kill(dead)
+    assert cluster.run_until(lambda: bool(node_of(one).conditions.paths.broken), 9.0)
+    assert (node_of(one).conditions.paths.broken, len(node_of(one).cluster.alive)) == ((other.node,), 3)

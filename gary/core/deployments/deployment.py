@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gary.core.batching import PAUSE_S_MAX, Batching
+from gary.core.batching import Batching, pause_for_peers_s
 from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.connection_draining import Drains, Wait
 from gary.core.deployments.containers.reconciler import Containers
@@ -109,8 +109,8 @@ class Deployment:
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
-        self._paused_until = now
-        self._batching = Batching(here.clock, lambda: here.evaluate(id))
+        self._evaluations = Batching(here.clock, lambda: here.evaluate(id))
+        self._news = Batching(here.clock, lambda: here.evaluate(id))
         self._is_emptied = False
         """The deployment is removed, and its last container on this node is gone."""
         self._is_dropped = False
@@ -318,7 +318,7 @@ class Deployment:
         Commands, traffic and replicated data do not wait for that evaluation.
         """
         here = self._node
-        if not self._batching.defer():
+        if not self._news.defer():
             return False
         self.replication.check_waiting()
         here.networks.look_soon(self.id)
@@ -333,11 +333,8 @@ class Deployment:
         An evaluation reads all promises, and each container start causes several on every member. Inputs that arrive
         during the pause share one evaluation, so that the work does not grow with the square of the replicas.
         """
-        if now >= self._paused_until:
+        if not self._evaluations.defer():
             self.evaluate(now)
-            return
-        self._evaluate_at = self._paused_until
-        self._set_alarm(self._evaluate_at, now)
 
     def _record_adopted_homes(self, now: float) -> None:
         """This is a change of its own, because the promises that follow depend on it."""
@@ -389,9 +386,8 @@ class Deployment:
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
         self.replication.check_waiting()
         promises = len(self.state.promises)
-        pause_s = min(PAUSE_S_MAX, promises * PAUSE_PER_PROMISE_S) if promises > LARGE_PROMISES else 0.0
-        self._paused_until = now + pause_s
-        self._batching.pause(len(self.state.holders))
+        self._evaluations.pause(promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else 0.0)
+        self._news.pause(pause_for_peers_s(len(self.state.holders)))
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
         self._node.networks.look_soon(self.id)

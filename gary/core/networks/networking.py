@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 from ipaddress import IPv4Network
 
 from gary.core.advertising import Settings
-from gary.core.batching import Batching
+from gary.core.batching import Batching, pause_for_peers_s
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.containers.connection_draining import Wait
@@ -94,7 +94,6 @@ class Networking:
         self._silent = SilentPeers(
             clock,
             cluster,
-            swim,
             conditions,
             questions,
             lambda: self._last.networks,
@@ -104,6 +103,7 @@ class Networking:
         self._paths = Paths(swim.node, self.mtu, clock, cluster, conditions, questions, events, self._silent)
         self._last = Combined((), {})
         """The networks and their nodes when the configuration was last computed."""
+        self._tunnels: Mapping[NodeId, Peer] = {}
         self._batching = Batching(clock)
         self._lost = LostPeers(clock, self._look_again)
         self._is_watching = False
@@ -192,7 +192,7 @@ class Networking:
         return profile is not None and profile.tunnel_port > 0
 
     def _tunnel_to(self, node: NodeId) -> Peer | None:
-        return self._peer(node, self._last.subnets[node]) if node in self._last.subnets else None
+        return self._tunnels.get(node) if node in self._last.subnets else None
 
     def _peer_changed(self, node: NodeId) -> None:
         for id, deployment in self._deployments.items():
@@ -261,7 +261,7 @@ class Networking:
         self._is_due = False
         self._revision += 1
         self._last = self._cache.combined()
-        self._batching.pause(len(self._last.subnets))
+        self._batching.pause(pause_for_peers_s(len(self._last.subnets)))
         if self._paths.assess(self._last.subnets):
             self._applied = None  # The cause of a newly broken path may be on this host, where a repair removes it.
         hosts = self._last.subnets
@@ -269,6 +269,7 @@ class Networking:
         self._lost.note(list(filter(self._is_lost, hosts)), is_cut_off=is_cut_off)
         repaired = self._repaired_routes()
         self._paths.publish({route.node for route in repaired if route.via == route.node})
+        self._tunnels = self.peers()
         wanted = self._wanted(repaired)
         if wanted == self._applied:
             self._applied_revision = self._revision
@@ -421,7 +422,7 @@ class Networking:
         return routes(self._swim.node, networks, self._paths.reports, self._paths.probed)
 
     def _wanted(self, repaired: Sequence[Route]) -> Wanted:
-        peers, unheard = dict(self.peers()), list[str]()
+        peers, unheard = dict(self._tunnels), list[str]()
         for node in filter(self._is_unheard, self._subnets()):
             unheard += (*self._subnets()[node], f"{probe_address(node)}/32")
         for node, peer in peers.items() if repaired else ():

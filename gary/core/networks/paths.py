@@ -94,12 +94,13 @@ class Paths:
         self._questions = questions
         self._events = events
         self._silent = silent
-        self._assessed: tuple[Reports, int] | None = cluster.paths, cluster.revision
+        self._assessed: tuple[Reports, object] | None = cluster.paths, silent.revision
         """The cluster's reports and revision at the last assessment, or None if another one is due."""
         self._sizes: Mapping[str, int] | None = None
         """The driver's last measurements, or None if it does not probe."""
         self._paths: dict[NodeId, _Path] = {}
         self._has_failed_probe = False
+        self._are_hosts_dying = False
         self._is_blocked = False
         self._taken_ports: tuple[tuple[str, int], ...] = ()
         self._blame_changes_at = math.inf
@@ -122,14 +123,14 @@ class Paths:
             return True
         reports, revision = self._assessed
         is_any_bad = bool(reports) or self._has_failed_probe
-        return reports is not self._cluster.paths or (is_any_bad and revision != self._cluster.revision)
+        return reports is not self._cluster.paths or (is_any_bad and revision != self._silent.revision)
 
     def assess(self, sharing: Collection[NodeId]) -> bool:
         """Update ``probed`` and ``reports``, and return whether another path has broken.
 
         ``sharing``: the nodes that share a network with this one.
         """
-        self._assessed = self._cluster.paths, self._cluster.revision
+        self._assessed = self._cluster.paths, self._silent.revision
         if self._sizes is None:
             return False
         others = {node: report for node, report in self._cluster.paths.items() if self._answers_probes(node)}
@@ -141,6 +142,8 @@ class Paths:
         witnesses = sorted(filter(self._answers_probes, set(self._cluster.alive) - peers))[:1] if is_alone else []
         self.probed = {*peers, *witnesses, *sorted(asking)[:PEERS_MAX]}
         self._paths = {node: path for node, path in self._paths.items() if node in self.probed}
+        failing = (node for node in self.probed if self._measured(node) == 0 and node not in self._cluster.awaited)
+        self._are_hosts_dying = len(self.probed) >= MANY_PEERS and any(map(self._silent.is_silent, failing))
         sizes = {node: self._assess_path(node, others.get(node, NO_REPORT)) for node in sorted(self.probed)}
         broken = tuple(node for node, size in sizes.items() if size == 0)
         own = PathReport(
@@ -189,11 +192,10 @@ class Paths:
     def _is_left_to_gossip(self, node: NodeId) -> bool:
         """Whether a path has probably broken because its host has died. All its peers would publish that.
 
-        In a large cluster, probes can fail before the peer is declared dead, so a suspicion is enough there.
+        When a large cluster loses many hosts, probes fail before gossip has suspected all of them. So no path is
+        published there until gossip has finished with the suspects whose probes fail.
         """
-        if node in self._cluster.alive:
-            return len(self.probed) >= MANY_PEERS and self._silent.is_silent(node)
-        return node not in self._cluster.awaited
+        return self._are_hosts_dying if node in self._cluster.alive else node not in self._cluster.awaited
 
     def _describe(self, size_bytes: int) -> str:
         if size_bytes >= self._mtu:

@@ -8,7 +8,7 @@ from before a power loss counts. Nothing is sent while all peers are alive.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,7 +18,6 @@ from gary.core.host.conditions import Conditions
 from gary.core.io.io_requests import IoRequests, ProbeTunnel
 from gary.identity import NodeId
 from gary.network.base import Peer, PrivateNetwork, Wanted
-from gossip import Status, Swim
 
 PAUSE_S: Final = 1.0
 RECENT_S: Final = 30.0
@@ -39,7 +38,6 @@ class SilentPeers:
         self,
         clock: Clock,
         cluster: Cluster,
-        swim: Swim,
         conditions: Conditions,
         questions: IoRequests,
         networks: Callable[[], tuple[PrivateNetwork, ...]],
@@ -49,23 +47,28 @@ class SilentPeers:
         self._found = conditions
         self._clock = clock
         self._cluster = cluster
-        self._swim = swim
         self._questions = questions
         self._networks = networks
         self._tunnel_to = tunnel_to
         self._changed = changed
-        self._revision = cluster.revision
+        self._considered = self.revision
         self._pinged: set[NodeId] = set()
         self._pausing: list[NodeId] = []
         self._next_pings = DelayedCall(clock, PAUSE_S, self._ping_again)
         self._silent_until: dict[NodeId, float] = {}
 
-    def consider(self, peers: Iterable[NodeId]) -> None:
+    @property
+    def revision(self) -> int:
+        """Grows with every change in the cluster, including suspicions."""
+        return self._cluster.revision + self._cluster.status_changes
+
+    def consider(self, peers: Collection[NodeId]) -> None:
         """Begin to ping those of ``peers`` that have become silent, and forget the answers of those that are back."""
-        if self._revision == self._cluster.revision:
+        if self._considered == self.revision:
             return
-        self._revision, now = self._cluster.revision, self._clock.now
-        before, silent = self._silent_until, dict.fromkeys(filter(self.is_silent, peers), math.inf)
+        self._considered, now = self.revision, self._clock.now
+        nodes = self._cluster.unresponsive.intersection(peers) - self._cluster.left
+        before, silent = self._silent_until, dict.fromkeys(sorted(nodes), math.inf)
         self._silent_until = {node: min(at, now) for node, at in before.items() if now < at + SAME_OUTAGE_S} | silent
         for node in sorted(self._found.answering - silent.keys()):
             self._record(node, has_answered=False)
@@ -79,8 +82,7 @@ class SilentPeers:
         return self._clock.now < self._silent_until.get(node, -math.inf) + SAME_OUTAGE_S
 
     def is_silent(self, node: NodeId) -> bool:
-        member = self._swim.member(node)
-        return member is not None and member.status in (Status.SUSPECT, Status.DEAD) and node not in self._cluster.left
+        return node in self._cluster.unresponsive and node not in self._cluster.left
 
     def _is_recent(self, node: NodeId) -> bool:
         return node in self._cluster.alive or self._clock.now < self._cluster.missing_since(node) + RECENT_S
@@ -117,6 +119,8 @@ class SilentPeers:
 
     def _record(self, node: NodeId, *, has_answered: bool) -> None:
         found = self._found
+        if not has_answered and node not in found.answering:
+            return
         before = found.answering, found.unwatched
         found.answering = found.answering | {node} if has_answered else found.answering - {node}
         is_unwatched = has_answered and not self._is_recent(node)

@@ -259,8 +259,8 @@ class State:
         return {}
 
     @cached_property
-    def eligible_peers(self) -> dict[str, dict[NodeId, tuple[object, bool]]]:
-        """The storage of ``Cluster.view``: by global service and peer, its last profile and whether it is eligible."""
+    def eligible_peers(self) -> dict[object, tuple[int, tuple[NodeId, ...], dict[NodeId, tuple[object, bool]]]]:
+        """The storage of ``Cluster._eligible_peers``."""
         return {}
 
     @cached_property

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from gary.core.deployments.containers.container_names import host_name, kept_hostname
 from gary.core.deployments.data.restores import refuses_clients
@@ -172,13 +172,18 @@ def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]
     replicas, applications = _shared_replicas(state, view), attached_applications(state)
     found = {}
     for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
-        mode = EndpointMode.VIP if endpoint.has_virtual else EndpointMode.DNSRR
-        service = Service(endpoint.service, aliases=tuple(map(Alias, endpoint.aliases)), endpoint_mode=mode)
+        service = _guest_service(endpoint.service, endpoint.aliases, has_virtual=endpoint.has_virtual)
         address = virtual.get(key, "") if endpoint.has_virtual else ""
         found[key] = NetworkService(
             applications.get(endpoint.application_id, ""), service, tuple(replicas.get(key, ())), address
         )
     return found
+
+
+@lru_cache(1024)
+def _guest_service(name: str, aliases: tuple[str, ...], *, has_virtual: bool) -> Service:
+    mode = EndpointMode.VIP if has_virtual else EndpointMode.DNSRR
+    return Service(name, aliases=tuple(map(Alias, aliases)), endpoint_mode=mode)
 
 
 def attached_applications(state: State) -> Mapping[str, str]:

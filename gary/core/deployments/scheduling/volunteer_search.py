@@ -339,16 +339,15 @@ class Recruitment:
         """Return the unassigned slots that this member must place now, each with the lost node that ran it, if any."""
         due: list[tuple[Slot, NodeId]] = []
         due_at: dict[NodeId, float] = {}
-        rank_delay_s = self._failover.rank_delay_s(state, view, "")
-        for slot, assignment in assignments.items():
+        needed = {slot: assignment for slot, assignment in assignments.items() if assignment.is_needed}
+        rank_delay_s = self._failover.rank_delay_s(state, view, "") if needed else 0.0
+        for slot, assignment in needed.items():
             if not state.is_understood(slot):
                 continue  # Members with a newer Gary that understands the service will place it.
             if state.take_over and slot in state.take_over.slots:
                 continue  # Its host takes it without an offer, because Compose still has its ports.
             if slot in self._slots_invited:
                 wake_up.by(self._slots_invited[slot][1])
-                continue
-            if not assignment.is_needed:
                 continue
             # If several nodes were lost, use the most recent loss: the delays for the others expired long ago.
             missing = max(assignment.lost, key=self._node.cluster.missing_since, default="")

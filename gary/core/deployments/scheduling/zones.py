@@ -59,7 +59,10 @@ class Zones:
         return next((zone for zone, count in Counter(map(self.of, nodes)).items() if count > limit), None)
 
     def with_all(self, nodes: Collection[NodeId]) -> str | None:
-        return self.with_more_than(len(nodes) - 1, nodes)
+        """Return the zone that has all of ``nodes``, if the cluster has other zones."""
+        zones = map(self.of, nodes)
+        first = next(zones, None)
+        return first if self.are_several and all(zone == first for zone in zones) else None
 
     def spread(self, fixed: Iterable[NodeId], ranked: Iterable[NodeId], limit: int, home: NodeId = "") -> list[NodeId]:
         """Move the nodes to the end of ``ranked`` that would give their zone more than ``limit``, counting ``fixed``.
