@@ -59,6 +59,8 @@ class Scope(Checker):
         self._canaries = Canaries(canaries)
         self._documents: dict[bytes, set[DeploymentId]] = {word: set() for word in self._canaries.words}
         self._removed_names: set[tuple[str, bytes]] = set()
+        self._unknown: set[tuple[str, DeploymentId]] = set()
+        """Each host that has told a client that no node has a deployment. The client then sends the spec to it."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, Send):  # Nearly all effects are sends, and ``match`` is slow.
@@ -71,7 +73,14 @@ class Scope(Checker):
                 self._check_frame(cluster, host, effect.peer.node, effect.frame)
             return
         match effect:
+            case Reply(error={"error": {"code": "elsewhere", "details": {"deployment": id}}}) if (
+                host.name,
+                id,
+            ) in self._unknown:
+                self._unknown.remove((host.name, id))  # A concurrent deploy came first. The error repeats the name.
             case Reply(item=item, error=error) if effect.command not in cluster.resolving:
+                if item.get("here") is False and item.get("holders") == []:
+                    self._unknown.add((host.name, item["deployment"]))
                 self._check_output(cluster, host, "an API reply", f"{item} {error}")
             case Notify(event):
                 self._check_output(cluster, host, "an event", repr(event))
