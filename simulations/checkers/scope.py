@@ -80,7 +80,7 @@ class Scope(Checker):
                 self._unknown.remove((host.name, id))  # A concurrent deploy came first. The error repeats the name.
             case Reply(item=item, error=error) if effect.command not in cluster.resolving:
                 if item.get("here") is False and item.get("holders") == []:
-                    self._unknown.add((host.name, item["deployment"]))
+                    self._unknown.add((host.name, str(item["deployment"])))
                 self._check_output(cluster, host, "an API reply", f"{item} {error}")
             case Notify(event):
                 self._check_output(cluster, host, "an event", repr(event))
