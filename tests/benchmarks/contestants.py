@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import aiodocker
@@ -15,6 +16,7 @@ from gary.spec import to_json
 from tests.engines.engines import IMAGE, EngineError, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address
+from tests.engines.releases import PRESENT, Release
 
 COMMAND = ("sleep", "1000000")
 PRIVATE = "private"
@@ -147,14 +149,16 @@ class Swarm:
         host.engine.start()
 
 
+@dataclass
 class Gary:
     """An agent on each host; the application is deployed at the first one."""
 
-    name = "Gary"
+    release: Release = PRESENT
+    name: str = "Gary"
     survives = True
 
     def prepare(self, cluster: Cluster) -> None:
-        cluster.start_agents(len(cluster.hosts))
+        cluster.start_agents(len(cluster.hosts), release=self.release)
 
     def deploy(self, cluster: Cluster, count: int, network: str, name: str = "benchmark") -> float:
         service = {"image": IMAGE, "command": COMMAND, "stop_signal": "SIGKILL", "deploy": {"replicas": count}}

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from tests.benchmarks.measuring import children_cpu_s, cpu_s, proportional_mb, resident_mb
+from tests.benchmarks.measuring import anonymous_mb, children_cpu_s, cpu_s, proportional_mb, resident_mb
 from tests.engines.hosts import Host
 
 TOTAL = "all programs"
@@ -53,6 +53,7 @@ def idle_usage(hosts: Sequence[Host], duration_s: float) -> dict[tuple[str, str,
     measures = {
         ("RSS", "MB"): sum_by_program(hosts, resident_mb),
         ("PSS", "MB"): sum_by_program(hosts, proportional_mb),
+        ("anonymous", "MB"): sum_by_program(hosts, anonymous_mb),
         ("CPU", "%"): {name: 100 * (used_s - before[name]) / passed_s for name, used_s in after.items()},
     }
     return {(name, *measure): sums[name] / len(hosts) for name in after for measure, sums in measures.items()}

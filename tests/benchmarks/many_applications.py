@@ -139,7 +139,7 @@ class ManyApplications:
         victim.power_off()
         end = watch.wait_until(partial(all_run, lost - self._with_data), FAILOVER_TIMEOUT_S)
         end_with_data = watch.wait_until(partial(all_run, lost), FAILOVER_TIMEOUT_S)
-        time.sleep(max(AFTERMATH_S, begin + FAILOVER_S_MIN - time.monotonic()))
+        time.sleep(max(AFTERMATH_S, begin + FAILOVER_S_MIN - time.monotonic()) if before_s else AFTERMATH_S)
         idle_s = self._idle_share * len(survivors) * (time.monotonic() - begin)
         used_s = self._cpu_s(survivors) - before_s - idle_s
         starts = Counter(event.replica for event in watch.history()[len(before) :] if event.runs)

@@ -31,6 +31,11 @@ def resident_mb(pid: int) -> float:
     return _megabytes(found)
 
 
+def anonymous_mb(pid: int) -> float:
+    """Return the resident memory that no file backs, and that the kernel therefore cannot drop."""
+    return _megabytes(re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text()))
+
+
 def proportional_mb(pid: int) -> float:
     """Return a process's PSS, which divides each shared page among its users, in units of 10^6 bytes."""
     found = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
