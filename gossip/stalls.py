@@ -43,15 +43,15 @@ class Stalls:
     def watch(self, pipe: Pipe) -> None:
         """Check ``pipe``, which is about to send, until its data is acknowledged.
 
-        Probes are repeated, so their lane is watched only once a frame finds an earlier one unacknowledged. An idle
-        node therefore needs no timer.
+        Probes are repeated, so their lane is watched only from when a frame finds an earlier one unacknowledged until
+        a check finds none. An idle node therefore needs no timer.
         """
         state = None if pipe.id in self._watched else self._link.tcp_state(pipe.id)
         if state is None:
             return
         if self._has_delivered(pipe, state):
             pipe.unconfirmed.clear()
-        if state.is_sending or self._lane is Lane.BULK:
+        if self._needs_watching(state):
             self._watched[pipe.id] = pipe
             self._check_soon()
 
@@ -77,6 +77,9 @@ class Stalls:
         was_silent = self._loop.time() > pipe.heard + recovery.GIVE_UP_S
         return pipe.stalled_since is not None or (pipe.id in self._watched and was_silent)
 
+    def _needs_watching(self, state: TcpState) -> bool:
+        return state.is_sending or self._lane is Lane.BULK
+
     def _has_delivered(self, pipe: Pipe, state: TcpState) -> bool:
         return not state.is_sending and self._loop.time() > pipe.used + recovery.WRITTEN_AFTER_S
 
@@ -94,6 +97,8 @@ class Stalls:
                 self._pool.cancel_redial(pipe)
             if state is None or self._has_delivered(pipe, state):
                 pipe.unconfirmed.clear()
+                self.forget(pipe)
+            elif not self._needs_watching(state):
                 self.forget(pipe)
         self._check_soon()
 
