@@ -4,6 +4,8 @@ A node pings one member per interval. If the ack is late or the connection is re
 ping the target, and pings it directly once more. Without an ack within the probe window, the probe fails and the member
 becomes a suspect. ``gossip.suspicion`` decides when a suspect is dead.
 
+In a small cluster without suspects, one ping serves both ends of a pair (``gossip.shared_probes``).
+
 The second direct ping covers connection failures. A connection that breaks loses the ping, and a member that reopens
 its listener briefly refuses all connections, including those of relays. If the second ping is refused and all relays
 fail too, the probe fails immediately.
@@ -39,6 +41,7 @@ from gossip.membership import Membership, Roster
 from gossip.messages import Ack, Message, Nack, Ping, PingRequest
 from gossip.outbox import Outbox
 from gossip.round_trips import RoundTrips
+from gossip.shared_probes import SharedProbes
 from gossip.suspicion import Suspicions
 from gossip.transport import Lane, Peer
 
@@ -46,6 +49,9 @@ from gossip.transport import Lane, Peer
 _NACK_AT: Final = 0.8
 # The share of the probe timeout after which a refused ping is retried.
 _RETRY_AT: Final = 0.25
+# The longest round, in probe intervals, for which pings are shared. Shared probes are not evenly spaced, so a node may
+# hear nothing for a whole round, and a longer silence would look like a gap in the network.
+_SHARED_ROUND_MAX: Final = 2
 _NO_RELAYS: Final[dict[str, None]] = {}
 
 
@@ -70,6 +76,17 @@ class Rotation:
         if is_full and node in self._candidates and node not in self._subset:
             self._subset[self._rng.randrange(len(self._subset))] = node
             self._turn.insert(self._rng.randint(0, len(self._turn)), node)
+
+    def take_round(self) -> list[str]:
+        """Return each member of the subset once, beginning with the next one."""
+        remaining = [node for node in reversed(self._turn) if node in self._candidates]
+        self._new_round()
+        return list(dict.fromkeys(remaining + self._subset))
+
+    def restart(self, order: list[str]) -> None:
+        """Begin a new round with the members in ``order``."""
+        self._subset, self._turn = order, []
+        self._changes_seen = -1
 
     @property
     def subset(self) -> Sequence[str]:
@@ -179,6 +196,7 @@ class Prober:
         self._accuse = accuse
         self.probes = 0
         self._rotation = Rotation(config, rng, membership.live_others)
+        self._shared = SharedProbes()
         self._sequence = rng.getrandbits(32)
         self._pending: dict[str, PendingProbe] = {}
         self._relayed: dict[int, Relayed] = {}
@@ -196,18 +214,39 @@ class Prober:
     def stop(self) -> None:
         """Cancel this node's own probes. Indirect probes on behalf of other members continue."""
         self._outbox.disarm(TimerKind.PROBE)
+        self._end_sharing()
         for probe in list(self._pending.values()):
             self._finish(probe)
         for node in list(self._early):
             self._cancel_early(node)
 
     def turn(self, now: float) -> None:
-        """Probe the next member in the rotation, and schedule the following probe."""
+        """Probe the next member, and schedule the following probe."""
         period_s = self._config.probe_period_s(self._membership.size)
-        self._outbox.arm(TimerKind.PROBE, self._health.scaled(period_s))
-        node = self._rotation.next()
+        self._choose_schedule(period_s, now)
+        node = self._shared.take(now) if self._shared else self._rotation.next()
+        delay_s = self._shared.next_at - now if self._shared else self._health.scaled(period_s)
+        self._outbox.arm(TimerKind.PROBE, delay_s)
         if node is not None:
             self._probe(node, now)
+
+    def _choose_schedule(self, period_s: float, now: float) -> None:
+        """Share pings while the cluster is small and nothing seems wrong."""
+        others = self._membership.live_others
+        count, config = len(others), self._config
+        is_small = count <= config.probe_subset and count * period_s <= _SHARED_ROUND_MAX * config.probe_interval_s
+        if not is_small or self._health.score or any(self._is_doubted(node) for node in others):
+            self._end_sharing()
+        elif len(self._shared) != count:
+            self._end_sharing()
+            self._shared.begin(self._rotation.take_round(), period_s, now)
+
+    def _is_doubted(self, node: str) -> bool:
+        return self._suspicions.is_suspect(node) or (node in self._pending and self._pending[node].relayed)
+
+    def _end_sharing(self) -> None:
+        if self._shared:
+            self._rotation.restart(self._shared.end())
 
     def gossip_targets(self, count: int) -> list[str]:
         """Return up to ``count`` members to gossip to. Suspects come last if pings will soon notify them anyway."""
@@ -285,6 +324,7 @@ class Prober:
     def forget(self, node: str) -> None:
         """Cancel all probes of ``node``, which is down or forgotten, without counting them as failed."""
         self._pausing.pop(node, None)
+        self._end_sharing()
         self._cancel_early(node)
         probe = self._pending.get(node)
         if probe is not None:
@@ -334,6 +374,8 @@ class Prober:
         """
         if self._membership.heard_at(sender.node) is None:
             self._rotation.prioritize(sender.node)
+        if self._shared.pinged(sender.node, now):
+            self._outbox.arm(TimerKind.PROBE, self._shared.next_at - now)
         ack, doubts = Ack(ping.sequence, self._digest.total, self.mark), self._claims_to_refute(sender, now)
         is_in_sync = self._config.tell_lacking and (bool(lacking) or ping.digest == ack.digest)
         self._outbox.send_with_news(sender, [ack, *doubts, *lacking], view_news=not is_in_sync)
@@ -414,6 +456,9 @@ class Prober:
         if not probe.relayed:
             self._ask_relays(probe)
         probe.pings += 1
+        if self._shared:  # The next shared probe may be far off, and more members may have failed.
+            self._end_sharing()
+            self._outbox.arm(TimerKind.PROBE, 0.0)
         self._outbox.arm(TimerKind.PROBE_END, probe.ends_at - now, node)
         member = self._membership.get(node)
         assert member is not None, "a pending probe must target a known member"

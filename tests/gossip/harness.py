@@ -11,6 +11,8 @@ import random
 from collections.abc import Callable, Collection, Sequence
 from typing import TypeVar
 
+import pytest
+
 from gossip import (
     VERSIONS,
     CancelTimer,
@@ -437,3 +439,9 @@ def assert_bounded(swim: Swim, config: SwimConfig) -> None:
         "timers": 2 * config.members_max + config.relayed_probes_max + config.probe_early_peers + 16,
     }
     assert {name: size for name, size in swim.sizes.items() if size > most[name]} == {}
+
+
+def shared_probe_frames(count: int, duration_s: float) -> object:
+    """Return a value that equals the number of pings and acks in an idle cluster of up to five nodes."""
+    unshared = count * 2 * duration_s / CONFIG.probe_period_s(count)
+    return pytest.approx(0.57 * unshared, rel=0.1)

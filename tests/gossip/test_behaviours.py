@@ -29,6 +29,7 @@ from tests.gossip.harness import (
     pinged,
     reachable,
     settled_cluster,
+    shared_probe_frames,
     suspect,
 )
 
@@ -326,8 +327,7 @@ def test_24_leave_messages_do_not_echo_for_ever() -> None:
     network.kill(hosts[4])
     before = network.frames
     network.run(20)
-    probes_and_acks = 4 * 2 * 20 / CONFIG.probe_period_s(4)
-    assert network.frames - before == pytest.approx(probes_and_acks, abs=8)
+    assert network.frames - before == shared_probe_frames(4, 20)
 
 
 def test_25_each_suspicion_of_self_is_answered_at_once_and_a_stale_one_does_not_raise_the_incarnation() -> None:

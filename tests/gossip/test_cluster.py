@@ -107,14 +107,14 @@ def test_the_dead_are_dialled_at_a_rate_that_does_not_grow_with_the_cluster() ->
 @pytest.mark.long
 def test_an_idle_cluster_sends_only_probes_and_their_size_does_not_grow_with_it() -> None:
     rates = []
-    for count in (5, 30):
+    for count in (6, 30):
         network, _ = settled_cluster(8, count)
         network.run(20)
         frames, size_bytes = network.frames, network.bytes_sent
         network.run(20)
         assert network.frames - frames == pytest.approx(count * 2 * 20 / CONFIG.probe_period_s(count), rel=0.02)
         rates.append((network.bytes_sent - size_bytes) / count / 20)
-    assert rates[1] == pytest.approx(rates[0] * CONFIG.probe_period_s(5) / CONFIG.probe_period_s(30), rel=0.05)
+    assert rates[1] == pytest.approx(rates[0] * CONFIG.probe_period_s(6) / CONFIG.probe_period_s(30), rel=0.05)
     assert rates[1] < 200
 
 

@@ -24,6 +24,7 @@ from tests.gossip.harness import (
     node_id,
     ping,
     pinged,
+    shared_probe_frames,
     suspect,
 )
 
@@ -246,7 +247,7 @@ def test_an_expelled_node_that_keeps_running_is_invisible_and_adds_no_idle_traff
     network.kill(victim)
     before, bytes_before = network.frames, network.bytes_sent
     network.run(20)
-    assert network.frames - before == pytest.approx(5 * 2 * 20 / CONFIG.probe_period_s(5), rel=0.02)
+    assert network.frames - before == shared_probe_frames(5, 20)
     assert (network.bytes_sent - bytes_before) / 5 / 20 < 300
 
 
