@@ -7,6 +7,7 @@ changes and looks up all other keys in one read-only dict. Without a base, it co
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, filterfalse
 from typing import Generic, TypeVar
 
 K = TypeVar("K")
@@ -59,9 +60,8 @@ class Layered(Generic[K, V]):
         if key in self._own:
             self._own[key] = value
             return
-        self._size += self.get(key) is None
+        self._size += key not in self._base or key in self._removed
         self._own[key] = value
-        self._own_max = max(self._own_max, len(self._own))
         self._copy_base_if_diverged()
 
     def pop(self, key: K) -> V | None:
@@ -70,6 +70,7 @@ class Layered(Generic[K, V]):
         if value is not None:
             self._size -= 1
             self.changes += 1
+            self._own_max = max(self._own_max, len(self._own))
             self._own.pop(key, None)
             if key in self._base:
                 self._removed.add(key)
@@ -80,25 +81,31 @@ class Layered(Generic[K, V]):
 
     def __iter__(self) -> Iterator[K]:
         base, gone = self._base, self._removed
-        for key in base:
-            if key not in gone:
-                yield key
-        for key in self._own:
-            if key not in base or key in gone:
-                yield key
+        if not base:
+            return iter(self._own)
+        return chain(filterfalse(gone.__contains__, base), [key for key in self._own if key not in base or key in gone])
 
     def values(self) -> Iterator[V]:
         """Iterate over the values in insertion order."""
-        return (self[key] for key in self) if self._base else iter(self._own.values())
+        return iter(self._merged().values())
 
     def items(self) -> Iterator[tuple[K, V]]:
         """Iterate over the key-value pairs in insertion order."""
-        return ((key, self[key]) for key in self) if self._base else iter(self._own.items())
+        return iter(self._merged().items())
+
+    def _merged(self) -> dict[K, V]:
+        if not self._base:
+            return self._own
+        merged = self._base.copy()
+        for key in self._removed:
+            del merged[key]
+        merged.update(self._own)
+        return merged
 
     def as_base(self) -> dict[K, V]:
         """Return all entries as one dict for other instances to use as a base. Do not modify this one afterwards."""
         if self._base:
-            self._own = dict(self.items())
+            self._own = self._merged()
             self._own_max = len(self._own)
             self._base, self._removed = {}, set()
         return self._own

@@ -66,7 +66,7 @@ from gossip.view import View
 
 # A node that has peers gets an ack or a nack for each probe, so this many intervals without a frame are a gap.
 _SILENT_INTERVALS: Final = 3
-_PEERS_MAX: Final = 256
+PEERS_MAX: Final = 256
 # Average number of members in a large cluster that gossip to a recently dead member in each round.
 _GOSSIP_TO_DEAD_PEERS: Final = 10
 # Records received just after a join are not gossiped, because the rest of the cluster already has them.
@@ -287,11 +287,11 @@ class Swim:
         if self._view.has_left:
             return []
         live, dead = (
-            sorted(islice(roster, _PEERS_MAX)) for roster in (self._membership.live_others, self._membership.dead)
+            sorted(islice(roster, PEERS_MAX)) for roster in (self._membership.live_others, self._membership.dead)
         )
         members = (self._membership.get(node) for node in live + dead)
         known = [Peer(member.node, member.address) for member in members if member is not None]
-        return [*known, *self._joining.sought][:_PEERS_MAX]
+        return [*known, *self._joining.sought][:PEERS_MAX]
 
     # Inputs
 

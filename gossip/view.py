@@ -246,18 +246,20 @@ class View:
         stored.
         """
         version = self.directory.version(self.node).above(Incarnation(self.membership.myself.incarnation.epoch, 0))
-        self._store_publication(Publication(self.node, version, advertisement))
+        self._store_publication(Publication(self.node, version, advertisement), self.directory.publication(self.node))
         self._spread_publication(self.node)
 
     def merge_publication(self, publication: Publication, sender: str, *, quiet: bool = False) -> None:
         """Store another node's advertisement (metadata) if it is newer. Buffer it if that node is still unknown."""
         node = publication.node
-        if publication is self.directory.publication(node):
+        held = self.directory.publication(node)
+        if publication is held:
             return
+        version = held.version if held else NEVER
         if publication.advertisement.size_bytes > self._config.advertisement_bytes_max:
             self._counters["drop_advertisement_too_large"] += 1
             return
-        if self._is_dropped(node, sender, publication.version, self.directory.version(node)):
+        if self._is_dropped(node, sender, publication.version, version):
             return
         if node == self.node:
             self._handle_own_publication(publication)
@@ -265,13 +267,15 @@ class View:
         if self.membership.get(node) is None:
             self.directory.set_aside(publication)
             return
-        if publication.version > self.directory.version(node) and not self._evict_for(publication):
+        if publication.version <= version:
+            return
+        if not self._evict_for(publication, held):
             self._counters["drop_directory_full"] += 1
             return
-        if self._store_publication(publication):
-            if not quiet:
-                self._spread_publication(node)
-            self._outbox.emit(AdvertisementChanged(node))
+        self._store_publication(publication, held)
+        if not quiet:
+            self._outbox.advertisement_news.put(node)
+        self._outbox.emit(AdvertisementChanged(node))
 
     # Bulk loading and removal of members
 
@@ -375,11 +379,10 @@ class View:
             self.forget(self.membership.dead.first())
         return True
 
-    def _evict_for(self, publication: Publication) -> bool:
+    def _evict_for(self, publication: Publication, held: Publication | None) -> bool:
         """Whether ``publication`` fits in the directory's size limit. For a live member, dead members are evicted until
         it fits.
         """
-        held = self.directory.publication(publication.node)
         growth_bytes = publication.advertisement.size_bytes - (held.advertisement.size_bytes if held else 0)
         while self.directory.size_bytes + growth_bytes > self._config.directory_bytes_max:
             if publication.node not in self.membership.live_others or not len(self.membership.dead):
@@ -578,7 +581,7 @@ class View:
         own = self.directory.publication(self.node)
         if publication.version < self.directory.version(self.node) or publication == own:
             return
-        self._store_publication(publication)
+        self._store_publication(publication, own)
         if own is not None:
             self.publish(own.advertisement)
 
@@ -594,13 +597,10 @@ class View:
         if held is None or held.status.live is not member.status.live:
             self._outbox.resize(self.membership.size)
 
-    def _store_publication(self, publication: Publication) -> bool:
-        """Store a member's advertisement and update the digest. Return False if it is not newer than the stored one."""
-        held = self.directory.publication(publication.node)
-        if not self.directory.publish(publication):
-            return False
-        self.digest.change(publication.node, held, publication)
-        return True
+    def _store_publication(self, publication: Publication, held: Publication | None) -> None:
+        """Store a member's advertisement and update the digest, if it is newer than the stored one, ``held``."""
+        if self.directory.publish(publication):
+            self.digest.change(publication.node, held, publication)
 
     def _spread(self, node: str) -> None:
         self._outbox.membership_news.put(node)

@@ -29,6 +29,9 @@ from gossip import VERSIONS, Advertisement, VersionRange
 
 ADVERTISE_S = 1.0
 """Changes within this interval are published together."""
+LARGE_CLUSTER = 100
+RESERVATIONS_WAIT_S = 0.1
+"""How long a node of a large cluster waits for the reservations of a new deployment before it advertises both."""
 DRAIN_POLL_S_MAX = 2.0
 """If ``gary drain`` has not asked for the progress for this long, it has ended."""
 KEEPS_MAX = 500
@@ -120,6 +123,7 @@ class Advertising:
         self._publish = publish
         self._published: Advertisement | None = None
         self._next_publication = DelayedCall(clock, ADVERTISE_S, self.publish)
+        self._with_reservations = DelayedCall(clock, RESERVATIONS_WAIT_S, self.publish)
         self._engine: Capacity | None = None
         self._known_capabilities = Capabilities(subnets=settings.subnets)
         self._objection: tuple[object, str] = None, ""
@@ -227,6 +231,13 @@ class Advertising:
 
     def publish_soon(self) -> None:
         self._next_publication.schedule()
+
+    def publish_new_deployment(self, cluster_size: int) -> None:
+        """Every node handles each advertisement, so a large cluster gets one for a new deployment instead of two."""
+        if cluster_size < LARGE_CLUSTER:
+            self.publish()
+        else:
+            self._with_reservations.schedule()
 
     def publish(self) -> None:
         """Publish this node's advertisement to the cluster if it has changed."""

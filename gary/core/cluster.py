@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields
 from enum import Enum, auto
+from operator import attrgetter
+from typing import Final
 
 from gary import formats
 from gary.core.advertising import Advertising
@@ -173,7 +175,7 @@ class Cluster:
         self._profiles[node] = profile
         self.zones.note_peers([profile.room])
         self.update_conditions(node, profile)
-        if self._profile_epoch(node) >= (self.alive.get(node) or 0):
+        if node in self._returned and self._profile_epoch(node) >= (self.alive.get(node) or 0):
             self._returned.discard(node)
         self._update_owners(node, () if before is None else before.keeps, profile.keeps)
         if profile.room.accepting is (node in self._draining):
@@ -188,7 +190,7 @@ class Cluster:
         if before is None or _features(before) != _features(profile) or host_epoch != self.host_epoch(node):
             self.revision += 1
             return NodeChange.OFFERS
-        return NodeChange.NONE if before.room == profile.room else NodeChange.CAPACITY
+        return NodeChange.NONE if _capacity(before.room) == _capacity(profile.room) else NodeChange.CAPACITY
 
     def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
         """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
@@ -536,11 +538,15 @@ class Cluster:
         return (is_running_there and has_engine) or supports(service.runtime, room)
 
 
+_CAPACITY: Final = ("free_cpus", "free_memory_bytes", "free_containers", "memory")
+_capacity: Final = attrgetter(*_CAPACITY)
+_room_features: Final = attrgetter(*[each.name for each in fields(AvailableResources) if each.name not in _CAPACITY])
+
+
 def _features(profile: Profile) -> tuple[object, ...]:
     """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
-    room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0, memory=None)
     return (
-        room,
+        _room_features(profile.room),
         profile.reads,
         profile.tunnel_port,
         profile.keeps,

@@ -30,6 +30,7 @@ from gossip import (
     SetTimer,
     Status,
 )
+from gossip.swim import PEERS_MAX
 
 PEERS_S = 1.0
 """Changes to the peer list within this interval are written to disk together."""
@@ -98,7 +99,8 @@ class Gossip:
         here, node = self._here, member.node
         if node == here.node:
             return
-        self.have_peers_changed = True
+        if self._affects_stored_peers(member):
+            self.have_peers_changed = True
         self._detect_previous_id(node)
         # Peers may still believe that this host's previous node id is alive, but this node has replaced it.
         status = Status.DEAD if node in here.enrolment.former and member.status.live else member.status
@@ -119,6 +121,13 @@ class Gossip:
             here.members_changed(node, change)
             if (profile := here.cluster.profile(node)) is not None and profile.keeps:
                 here.record_peer_data(node, profile.keeps)
+
+    def _affects_stored_peers(self, member: Member) -> bool:
+        """A large cluster stores only some of its live nodes. They serve until one goes down or changes its address."""
+        stored = self._here.enrolment.peers
+        if len(stored) < PEERS_MAX or len(self._here.cluster.alive) <= PEERS_MAX + 1:
+            return True
+        return member.node in stored and not (member.status.live and member.address == stored[member.node])
 
     def _detect_previous_id(self, node: NodeId) -> None:
         """Take over the containers of ``node`` if it has this node's address.

@@ -110,9 +110,12 @@ class Losses:
         return node not in self._node.cluster.alive and node not in self._node.cluster.left
 
     def _host(self, node: NodeId) -> KnownHost:
+        return self.hosts.get(node) or self._new_host(node)
+
+    def _new_host(self, node: NodeId, ids: tuple[DeploymentId, ...] = ()) -> KnownHost:
         here, member = self._node, self._node.swim.member(node)
         address = member.address if member else here.enrolment.peers.get(node) or self._addresses.get(node, "")
-        return self.hosts.get(node) or KnownHost(node, here.cluster.display_name(node), address)
+        return KnownHost(node, here.cluster.display_name(node), address, ids)
 
     # Updates
 
@@ -136,7 +139,7 @@ class Losses:
             return
         before = set(self.hosts.pop(node).deployments if node in self.hosts else ())
         if ids:
-            self._store(self._host(node)._replace(deployments=ids))
+            self._store(self._new_host(node, ids))
         for id in before.difference(ids):
             if not self._is_advertised(id):
                 self._removed_at[id] = here.clock.now
@@ -177,7 +180,8 @@ class Losses:
 
     def review(self) -> None:
         """Save and share what has changed. The agent calls this regularly."""
-        here, down, live = self._node, self._only_on_down_nodes(), self._on_live_nodes()
+        here, down = self._node, self._only_on_down_nodes()
+        live = self._on_live_nodes() if self._removed_at else set()
         old_at = here.clock.now - REMOVAL_S
         self._end_removals(lambda id: id not in down and (id not in live or self._removed_at[id] < old_at))
         self.save()
@@ -185,8 +189,9 @@ class Losses:
         if not all(self._removed_here[id] for id in removed):
             self._removed_here |= dict.fromkeys(removed, True)
             self._uninformed = {node: 0 for node in here.cluster.alive if node != here.node}
-        hosts = self._with_only(set(list(self.lost())[:SHARED_IDS_MAX]).__contains__)
-        hosts = [host for host in hosts if host.deployments]
+        lost = [id for id in down if id not in self._removed_at][:SHARED_IDS_MAX]
+        owners = sorted({node for id in lost for node in down[id]})
+        hosts = [_without(self.hosts[node], set(self.hosts[node].deployments).difference(lost)) for node in owners]
         self._uninformed = {
             node: attempts
             for node, attempts in self._uninformed.items()
@@ -199,15 +204,12 @@ class Losses:
     def save(self) -> None:
         """A node that is a member of every deployment writes nothing while its peers are up."""
         here = self._node
-        others = self._with_only(lambda id: id not in here.deployments and id not in self._removed_at)
+        unsaved = {*here.deployments, *self._removed_at}
+        others = (_without(self.hosts[node], unsaved) for node in sorted(self.hosts))
         hosts = [host for host in others if host.deployments or host.is_replaced or not here.cluster.knows(host.node)]
         if hosts != self._saved and not here.write_queue.failure:
             self._saved = hosts
             here.write_queue.add([put_known_hosts(here.enrolment.cluster, hosts)], lambda now: None)
-
-    def _with_only(self, keeps: Callable[[DeploymentId], bool]) -> list[KnownHost]:
-        hosts = sorted(self.hosts.values())
-        return [host._replace(deployments=tuple(filter(keeps, host.deployments))) for host in hosts]
 
     async def _inform(self, node: NodeId, hosts: Sequence[KnownHost], removed: list[DeploymentId]) -> None:
         arguments = {"hosts": list(map(list, hosts)), "removed": removed}
@@ -217,3 +219,9 @@ class Losses:
             self._node.counters["losses_unshared"] += 1
         else:
             self._uninformed.pop(node, None)
+
+
+def _without(host: KnownHost, ids: set[DeploymentId]) -> KnownHost:
+    if ids.isdisjoint(host.deployments):
+        return host
+    return host._replace(deployments=tuple(id for id in host.deployments if id not in ids))

@@ -607,7 +607,7 @@ class Node:
         for node in document.state.holders:
             if node not in self.cluster.alive:
                 self.restart_grace.consider(node)
-        self.advertising.publish()
+        self.advertising.publish_new_deployment(len(self.cluster.alive))
         return deployment
 
     def drop_removed(self, deployment: DeploymentId, instances: Sequence[str]) -> None:

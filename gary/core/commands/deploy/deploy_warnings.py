@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
+from itertools import islice
 
 from gary import spec as specs
 from gary.core.commands.node_names import listed
@@ -155,7 +156,7 @@ def _why_bound_to_host(service: Service, rooms: Sequence[AvailableResources], ne
     fitting = [room.name for room in rooms if not (room.only_votes or unmet_constraint(service.constraints, room))]
     if service.constraints and len(fitting) == 1:
         return f"only {fitting[0]} matches its placement constraints"
-    taking = [room.name for room in rooms if is_suitable(service, room, is_running_there=False)]
+    taking = list(islice((room.name for room in rooms if is_suitable(service, room, is_running_there=False)), 2))
     return f"only {taking[0]} can run it" if len(taking) == 1 < len(fitting) else ""
 
 
