@@ -13,6 +13,10 @@ from simulations.scenarios.model import HostSelector, PlannedFault, RandomFaults
 
 LIVE_MIN = 2
 """Random faults leave at least this many agents running."""
+LARGE_CLUSTER = 100
+"""With this many hosts, most may be empty, so random faults prefer those that run a container."""
+LARGE_CLUSTER_HOSTS_MAX = 5
+"""The default of ``chance.hosts`` in a large cluster. Every agent handles the news about each affected host."""
 
 
 @dataclass(slots=True)
@@ -91,8 +95,7 @@ class Schedule:
         live = world.cluster.live()
         spare = len(live) - LIVE_MIN if kind.stops_agents else len(live)
         if spare > 0:
-            most = min(kind.hosts_max, spare, chance.hosts or spare)
-            hosts = world.rng.sample(live, world.rng.randint(1, most))
+            hosts = _random_hosts(world, min(kind.hosts_max, spare), chance)
             self._inject(kind.make(), hosts, world.rng.uniform(*chance.lasts_s), is_planned=False)
         world.cluster.clock.after(world.rng.uniform(*chance.pause_s), self._inject_random, chance, until_s)
 
@@ -126,6 +129,16 @@ class Schedule:
 
     def _evidence(self, fault: Fault) -> int:
         return sum(self._world.cluster.counters.get(name, 0) for name in fault.evidence)
+
+
+def _random_hosts(world: FaultContext, most: int, chance: RandomFaults) -> list[Host]:
+    """Return between one and ``most`` running hosts for a random fault."""
+    live, rng = world.cluster.live(), world.rng
+    if len(world.cluster.hosts) < LARGE_CLUSTER:
+        return rng.sample(live, rng.randint(1, min(most, chance.hosts or most)))
+    count = rng.randint(1, min(most, chance.hosts or LARGE_CLUSTER_HOSTS_MAX))
+    rng.shuffle(live)
+    return sorted(live, key=lambda host: not host.engine.living(world.now))[:count]
 
 
 def _chosen(where: HostSelector, world: FaultContext) -> list[Host]:

@@ -64,12 +64,14 @@ class Joins:
 
     def invite_outdated(self) -> None:
         """Start joining the hosts that missed a rotation of the CA until its overlap had ended."""
-        for host in filter(self._is_outdated, active_hosts(self._cluster)):
-            self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
+        hosts = active_hosts(self._cluster)
+        outdated = set(filter(self._is_outdated, {_issuer(host) for host in hosts}))
+        for host in hosts:
+            if _issuer(host) in outdated:
+                self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
 
-    def _is_outdated(self, host: Host) -> bool:
-        assert host.agent is not None
-        issuer, name = host.agent.standing.tls.issuer, root_name(host.agent.standing.tls.issuer)
+    def _is_outdated(self, issuer: bytes) -> bool:
+        name = root_name(issuer)
         knowing = (other for other in self._cluster.hosts if other.agent and other.agent.standing.ledger.knows(issuer))
         return any(all(name not in root for root in other.credentials.roots) for other in knowing)
 
@@ -79,7 +81,11 @@ class Joins:
             agent = attempt.host.agent
             if agent is None:
                 continue  # Keep the attempt: after a restart the host may consider itself a cluster of its own.
-            if len(agent.alive) > 1 and not _lacks_ca_key(attempt.host) and not self._is_outdated(attempt.host):
+            if (
+                len(agent.alive) > 1
+                and not _lacks_ca_key(attempt.host)
+                and not self._is_outdated(_issuer(attempt.host))
+            ):
                 del self._attempts[name]
                 attempt.host.is_joining = False
             elif attempt.asked is not None:
@@ -88,9 +94,9 @@ class Joins:
                 self._begin(attempt)
 
     def _is_alone_in_cluster(self, host: Host) -> bool:
-        clusters = [(other, other.agent.swim.cluster) for other in self._cluster.live() if other.agent is not None]
-        mine = next(cluster for other, cluster in clusters if other is host)
-        return all(other is host or cluster != mine for other, cluster in clusters)
+        assert host.agent is not None
+        others = (other.agent for other in self._cluster.hosts if other.agent is not None and other is not host)
+        return all(agent.swim.cluster != host.agent.swim.cluster for agent in others)
 
     def _begin(self, attempt: _Attempt) -> None:
         out = expelled(self._cluster)
@@ -125,6 +131,11 @@ class Joins:
 def _rank(host: Host) -> tuple[bool, str]:
     """Hosts with deployments come first, because they cannot join another cluster."""
     return host.agent is None or not host.agent.deployments, host.name
+
+
+def _issuer(host: Host) -> bytes:
+    assert host.agent is not None
+    return host.agent.standing.tls.issuer
 
 
 def _lacks_ca_key(host: Host) -> bool:

@@ -81,7 +81,7 @@ class Run:
         self._joins = Joins(self.cluster, self._rng)
         self._specs = [spec for group in scenario.deployments for spec in specs_of(group)]
         disk_log = DiskRecords()
-        copy_tracker = DurableCopies(self.cluster, disk_log)
+        copy_tracker = DurableCopies(disk_log)
         builder = ImageBuilder(self.cluster, scenario.images)
         self.orders = CommandLog(self.cluster, copy_tracker, builder)
         self._schedule = Schedule(

@@ -41,6 +41,6 @@ class ViewChecker:
         alive = host.agent.alive
         edition, judged = TableVersion.of(alive), self._judged.get(host.name)
         if judged is None or judged[0] != edition:
-            is_right = len(alive) == len(self._truth) and all(node in alive for node in self._truth)
+            is_right = len(alive) == len(self._truth) and self._truth.issuperset(alive)
             judged = self._judged[host.name] = edition, is_right
         return judged[1]

@@ -56,6 +56,10 @@ class MemoryStorage:
         """Return the stored document of the deployment ``id``, or None if there is none."""
         return self._documents.get(id)
 
+    def document_ids(self) -> set[str]:
+        """Return the ids of the deployments that have a stored document."""
+        return set(self._documents)
+
     def record(self, table: Table, key: str) -> bytes | None:
         """Return the value of one stored record, or None if there is none."""
         return self._records[table].get(key)

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.core.deployments.documents.state import State
+from gary.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.durable_copies import DurableCopies, matches_command
+from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.operator_commands import CommandLog, IssuedCommand
 
@@ -45,16 +47,17 @@ class Acknowledged(Checker):
         for order in self._orders.given:
             if self._copy_tracker is not None and self._copy_tracker.was_ignored(order):
                 yield f"{order.operation} of {order.app} was acknowledged, but no disk had stored it"
+        out = expelled(cluster)
         for app in sorted({order.app for order in self._orders.given if order.app}):
             orders = [o for o in self._orders.of(app) if o.operation in CHANGING and not self._had_no_effect(o)]
-            binding = [order for order in orders if order.is_acknowledged and self._is_still_stored(order)]
+            binding = [order for order in orders if order.is_acknowledged and self._is_still_stored(order, out)]
             in_effect = [order for order in orders if not any(self._supersedes(other, order) for other in binding)]
             if binding and not any(_is_done(order, states.get(app)) for order in in_effect):
                 commands = ", ".join(f"{o.operation} {cluster.clock.now - o.at_s:.1f} s ago" for o in in_effect)
                 yield f"{app} matches none of the commands that should be in effect: {commands}"
 
-    def _is_still_stored(self, order: IssuedCommand) -> bool:
-        return self._copy_tracker is None or self._copy_tracker.still_stored(order)
+    def _is_still_stored(self, order: IssuedCommand, out: set[NodeId]) -> bool:
+        return self._copy_tracker is None or self._copy_tracker.still_stored(order, out)
 
     def _had_no_effect(self, order: IssuedCommand) -> bool:
         return order.was_no_op and not (self._copy_tracker is not None and self._copy_tracker.saw_change(order))

@@ -43,7 +43,7 @@ class Agreement(Checker):
             assert host.agent is not None
             for id, deployment in host.agent.deployments.items():
                 heads.setdefault(id, set()).add(deployment.document.replica.heads())
-            on_disk = set(host.storage.load().documents)
+            on_disk = host.storage.document_ids()
             if on_disk != set(host.agent.deployments):
                 yield f"{host.name} has {len(on_disk)} documents on disk but {len(host.agent.deployments)} in memory"
         for id, states in states_by_deployment(cluster).items():
@@ -71,10 +71,10 @@ class RunningSlots(Checker):
             if container.state is ContainerState.RUNNING:
                 where = running.setdefault(container.labels.deployment, {}).setdefault(container.labels.slot, [])
                 where.append(host.name)
-        documents = states_by_deployment(cluster)
+        documents, hosts = states_by_deployment(cluster), active_hosts(cluster)
         for id, states in documents.items():
             state = next(iter(states.values()))
-            wanted = _expected(cluster, state)
+            wanted = _expected(hosts, state)
             yield from _wrong_slots(wanted, running.get(id, {}), {s for s in wanted if _is_between_runs(state, s)})
         for id in sorted(known - set(documents)):
             yield f"containers of deployment {id[:6]} exist, but no node has its document"
@@ -94,10 +94,11 @@ class Promises(Checker):
     about = "exactly one live node promises to run each wanted slot, and it is healthy and up to date there"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        live = {host.node for host in active_hosts(cluster)}
+        hosts = active_hosts(cluster)
+        live = {host.node for host in hosts}
         for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
-            for slot in _expected(cluster, state):
+            for slot in _expected(hosts, state):
                 active = [
                     p for p in active_promises(state, slot) if p.node in live and not is_former_member(state, p.node)
                 ]
@@ -117,9 +118,11 @@ class Members(Checker):
         self._first_seen_s: dict[tuple[str, ...], float] = {}
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        live = {host.node: host.name for host in active_hosts(cluster)}
-        zones = {host.name: host.labels.get("zone", "") for host in active_hosts(cluster)}
-        has_releases = any(host.release for host in active_hosts(cluster))
+        hosts = active_hosts(cluster)
+        live = {host.node: host.name for host in hosts}
+        zones = {host.name: host.labels.get("zone", "") for host in hosts}
+        has_zones = len(set(zones.values())) > 1
+        has_releases = any(host.release for host in hosts)
         for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
             if state.spec is None:
@@ -128,12 +131,10 @@ class Members(Checker):
             runners = {node for node in promisers if not is_former_member(state, node)}
             runners.update(_group_nodes(state))
             if state.spec.value is not None:
-                runners = {
-                    host.node for host in active_hosts(cluster) if host.name in states and _uses(host, state.name)
-                }
-            needed = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
+                runners = {host.node for host in hosts if host.name in states and _uses(host, state.name)}
+            needed = max(len(live.keys() & runners), min(state.spec.resilience, len(live)))
             stored_in = Counter(zones[name] for name in states)
-            must_spread = state.spec.resilience > 1 and len(set(zones.values())) > 1
+            must_spread = state.spec.resilience > 1 and has_zones
             is_tolerated = False
             if must_spread and has_releases:  # Older agents ignore zones when they decide which witness leaves.
                 since_s = self._first_seen_s.setdefault((state.name, *states), cluster.clock.now)
@@ -172,9 +173,9 @@ def _containers(cluster: Cluster) -> Iterator[tuple[Host, Container]]:
                 yield host, container
 
 
-def _expected(cluster: Cluster, state: State) -> Sequence[Slot]:
+def _expected(hosts: Sequence[Host], state: State) -> Sequence[Slot]:
     """Return the slots of the latest spec. ``Acknowledged`` checks that this is the spec that operators asked for."""
-    return () if state.spec is None else expected_slots(state.spec, active_hosts(cluster))
+    return () if state.spec is None else expected_slots(state.spec, hosts)
 
 
 def _has_latest_version(state: State, promise: Promise) -> bool:

@@ -12,8 +12,6 @@ from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
 from simulations.checkers.disk_records import DiskRecords, removed_instances
 from simulations.checkers.expected import version_of
-from simulations.checkers.membership import expelled
-from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.operator_commands import IssuedCommand
 
@@ -42,8 +40,7 @@ class _Before:
 class DurableCopies:
     """Observes operator commands, and records the disks that stored each acknowledged change."""
 
-    def __init__(self, cluster: Cluster, disk_log: DiskRecords) -> None:
-        self._cluster = cluster
+    def __init__(self, disk_log: DiskRecords) -> None:
         self._disk_log = disk_log
         self._names: dict[DeploymentId, str] = {}
         self._before: dict[IssuedCommand, _Before] = {}
@@ -77,12 +74,11 @@ class DurableCopies:
         """Whether the command was acknowledged although no disk had ever stored what it asked for."""
         return order in self._ignored
 
-    def still_stored(self, order: IssuedCommand) -> bool:
+    def still_stored(self, order: IssuedCommand, expelled: Collection[NodeId]) -> bool:
         """Whether a host with the command's change has lost no data since, and is neither expelled nor forgotten."""
-        out = expelled(self._cluster)
         return any(
             copy.host.storage.losses_count(copy.id) == copy.losses
-            and copy.node not in out
+            and copy.node not in expelled
             and not self._is_forgotten(copy)
             for copy in self._copies.get(order, ())
         )

@@ -117,11 +117,11 @@ def _sequences(cluster: Cluster) -> tuple[int, int]:
 
 def _changes_for_runs(cluster: Cluster, idle_s: float) -> dict[str, int]:
     """Return how many changes each document may get from scheduled jobs. Each may begin and end a run every minute."""
-    found = {}
+    found, hosts = {}, active_hosts(cluster)
     for id, states in states_by_deployment(cluster).items():
         spec = next(iter(states.values())).spec
         jobs = None if spec is None else replace(spec, services=tuple(each for each in spec.services if each.schedule))
-        found[id] = 0 if jobs is None else 2 * math.ceil(idle_s / 60) * len(expected_slots(jobs, active_hosts(cluster)))
+        found[id] = 0 if jobs is None else 2 * math.ceil(idle_s / 60) * len(expected_slots(jobs, hosts))
     return found
 
 

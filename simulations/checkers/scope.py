@@ -103,7 +103,7 @@ class Scope(Checker):
                 case PutRecord(Table.DEPLOYMENT, id) if host.agent is not None and id in host.agent.deployments:
                     self._check_stored(cluster, host, id)  # A deploy that waits for other members' upgrades.
                 case _:
-                    for word in self._canaries.found_in(repr(write).encode()):
+                    for word in self._canaries.found_in(_bytes_of(write)):
                         self.found(cluster, f"{host.name} stored {word!r} on disk outside a deployment's document")
 
     def _names_removed_data(self, host: Host, frame: bytes, word: bytes) -> bool:
@@ -167,6 +167,10 @@ class Scope(Checker):
                     cluster,
                     f"{output} of {host.name} reveals {word!r}, although the node is not a member of that deployment",
                 )
+
+
+def _bytes_of(write: Write) -> bytes:
+    return b" ".join((write.key.encode(), write.value)) if isinstance(write, PutRecord) else repr(write).encode()
 
 
 def _text_of(specs: Collection[Spec]) -> bytes:

@@ -4,7 +4,7 @@ Without a scenario, simulates --nodes hosts with --deployments deployments. Exit
 run cannot start, and with 130 after Ctrl-C, which prints the report so far.
 
     gary simulate zone-loss
-    gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html
+    gary simulate --nodes 200 --deployments 20 --for 1m --seed 7 --faults --report run.html
     gary simulate my.toml --faults --record run.trace
 """
 

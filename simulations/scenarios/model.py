@@ -187,7 +187,7 @@ class RandomFaults:
 
     ``pause_s`` is the time between two faults, and ``lasts_s`` the duration of each. ``kinds`` gives the relative
     frequency of each kind; if it is empty, the weights in ``faults.catalogue`` apply. ``hosts``: the most hosts
-    that one fault affects, or 0 for the limit of its kind.
+    that one fault affects, or 0 for the limit of its kind and of a large cluster (see ``fault_schedule``).
     """
 
     for_s: Seconds = 0.0

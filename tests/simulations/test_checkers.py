@@ -54,7 +54,7 @@ def tracked_cluster() -> tuple[Cluster, CommandLog, DurableCopies]:
     """Return a cluster of four hosts, its command log, and a tracker of the disks that store each command's change."""
     cluster = cluster_of(4, 1)
     disk_log = DiskRecords()
-    copy_tracker = DurableCopies(cluster, disk_log)
+    copy_tracker = DurableCopies(disk_log)
     cluster.watch(disk_log)
     return cluster, CommandLog(cluster, copy_tracker), copy_tracker
 
@@ -384,7 +384,7 @@ def test_a_command_counts_as_stored_while_one_disk_that_had_it_at_acknowledgemen
     command = commands.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
     cluster.run(5.0)
     if operation != "deploy":
-        assert copy_tracker.still_stored(command)
+        assert copy_tracker.still_stored(command, expelled(cluster))
         sizes = {"services": {"web": 3}} if operation == "scale" else {}
         command = commands.give(cluster.hosts[0], operation, "shop", {"app": "shop", **sizes})
         cluster.run(0.1)
@@ -392,9 +392,9 @@ def test_a_command_counts_as_stored_while_one_disk_that_had_it_at_acknowledgemen
     for host in cluster.hosts[1:]:
         host.storage.wipe()
     cluster.hosts[0].storage.damage(Table.NODE, "ids")  # This record is unrelated to the command.
-    assert copy_tracker.still_stored(command)
+    assert copy_tracker.still_stored(command, expelled(cluster))
     cluster.answer(cluster.hosts[1], "expel", {"node": "n0"})
-    assert not copy_tracker.still_stored(command)
+    assert not copy_tracker.still_stored(command, expelled(cluster))
 
 
 @pytest.mark.parametrize("days", [6, 8])
@@ -408,7 +408,7 @@ def test_the_change_of_an_isolated_node_must_survive_until_the_others_forget_tha
         cluster.driver.skip_time(host, days * 86_400.0)
     cluster.run(65.0)
     assert command.is_acknowledged
-    assert copy_tracker.still_stored(command) == (days < 7)
+    assert copy_tracker.still_stored(command, expelled(cluster)) == (days < 7)
 
 
 def test_containers_without_a_document_are_a_violation_unless_every_disk_has_lost_it() -> None:

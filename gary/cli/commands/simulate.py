@@ -13,7 +13,7 @@ GROUP = "gary.commands"
 @subcommand(
     "gary simulate zone-loss",
     "gary simulate zone-loss --json",
-    "gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html",
+    "gary simulate --nodes 200 --deployments 20 --for 1m --seed 7 --faults --report run.html",
     context_settings={"ignore_unknown_options": True, "help_option_names": []},
 )
 def simulate(

@@ -1,0 +1,54 @@
+"""What agents and random faults do differently in a cluster of hundreds of hosts."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from gary.core import advertising
+from gary.storage.base import Table
+from gossip.swim import PEERS_MAX
+from simulations import fault_schedule
+from simulations.cluster import Cluster
+from simulations.run import Run
+from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
+from tests.simulations.support import app, deployed
+
+
+def test_a_node_advertises_a_new_deployment_together_with_its_reservations() -> None:
+    cluster = Cluster(advertising.LARGE_CLUSTER, seed=1)
+    cluster.form()
+    directory = cluster.hosts[-1].agent.swim.directory
+    before = {host.node: directory.version(host.node).counter for host in cluster.hosts}
+    deployed(cluster, cluster.hosts[0], app(3))
+    cluster.run(4.0)
+    (id,) = directory.names()
+    assert {directory.version(node).counter - before[node] for node in directory.responsible(id)} == {1}
+
+
+def test_stored_peers_are_replaced_when_they_go_down_and_not_when_others_return() -> None:
+    cluster = Cluster(PEERS_MAX + 4, seed=1)
+    cluster.form()
+    cluster.run(2.5)
+    host = cluster.hosts[0]
+    stored = host.storage.load().records[Table.PEER]
+    peer = cluster.host_of(node := min(stored))
+    cluster.kill(peer, with_host=False)
+    assert cluster.run_until(lambda: host.storage.record(Table.PEER, node) is None, 20.0)
+    stored = host.storage.load().records[Table.PEER]
+    assert len(stored) == PEERS_MAX
+    cluster.start(peer)
+    assert cluster.run_until(lambda: node in host.agent.alive, 20.0)
+    cluster.run(1.5)
+    assert host.storage.load().records[Table.PEER] == stored
+
+
+@pytest.mark.parametrize("limit", [0, 50])
+def test_random_faults_affect_a_few_hosts_with_containers_unless_the_scenario_allows_more(limit: int) -> None:
+    chance = RandomFaults(for_s=0.2, from_s=5.0, pause_s=(0.02, 0.02), kinds={"duplication": 1}, hosts=limit)
+    hosts = (Hosts(fault_schedule.LARGE_CLUSTER),)
+    run = Run(Scenario(hosts=hosts, deployments=(Deployments(replicas=5),), chance=chance), until_s=5.2)
+    faults = " ".join(each.about for each in run.run_to_completion().happenings)
+    assert set(re.findall(r"n\d+", faults)) == {name for names in run.cluster.running().values() for name in names}
+    assert bool(re.search(r"and \d\d more", faults)) is bool(limit)
