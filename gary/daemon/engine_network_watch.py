@@ -24,6 +24,7 @@ from gary.network.engine_rules import (
     active_tables,
     bridges_with_rules,
     drops_new_connections,
+    has_lost_lines,
     restoration,
     tables,
     was_flushed,
@@ -85,10 +86,14 @@ class EngineWatch:
             closing(KernelEvents(subscribe(LINKS), link_changed)),
             closing(KernelEvents(subscribe(IPV4_SETTINGS), setting_changed)),
         ):
+            is_intact = False
             while True:
                 firewall.note_legacy_table()
                 try:
-                    if not await self._check():
+                    if is_intact:  # Each new network and container adds rules. They only have to be remembered.
+                        await self._restore_rules("iptables")
+                        await self._restore_rules("ip6tables")
+                    elif not await self._check():
                         return
                     wait_s = RECHECK_S if any(self._errors.values()) else None
                 except RuntimeFailure:  # That is a fault of its own.
@@ -101,7 +106,7 @@ class EngineWatch:
                 except TimeoutError:
                     self._tested = None
                 await asyncio.sleep(SETTLE_S)
-                firewall.forget_changes()
+                is_intact = firewall.forget_changes() and wait_s is None
 
     async def _check(self) -> bool:
         """Repair and report. Return False if there is nothing to watch for this engine."""
@@ -145,7 +150,7 @@ class EngineWatch:
         before, now = self._seen.get(program, {}), {}
         try:
             now = dict(tables(await run(f"{program}-save")))
-            if was_flushed(before, now, host_links()):
+            if has_lost_lines(before, now) and was_flushed(before, now, host_links()):
                 addresses = await self._engine.addresses()
                 now = dict(tables(await run(f"{program}-save")))
                 is_lost = was_flushed(before, now, host_links())

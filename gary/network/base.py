@@ -14,6 +14,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import lru_cache
 from importlib.metadata import entry_points
 from ipaddress import IPv4Network
 from typing import Final, Protocol, runtime_checkable
@@ -60,6 +61,7 @@ def gateway_of(subnet: str) -> str:
     return str(IPv4Network(subnet)[0])
 
 
+@lru_cache(2048)
 def router_of(subnet: str) -> str:
     """Return the IP address of the host's router and DNS server, which is the second address of the subnet."""
     return str(IPv4Network(subnet)[1])

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from ipaddress import IPv4Address, IPv4Network, ip_address
+from ipaddress import ip_address
 from typing import Final
 
 from gary.network.base import KEY_SIZE_BYTES, Peer, PrivateNetwork, Wanted
+from gary.network.ip_ranges import is_within, number_of, numbers_in
 
 _ID: Final = re.compile(r"[0-9a-f]{8}")
 _ENDPOINT: Final = re.compile(r"(?:([0-9.]{7,15})|\[([0-9a-f:.]{2,45})\]):([0-9]{1,5})")
@@ -46,7 +47,7 @@ def _without_duplicate_ports(networks: Iterable[PrivateNetwork], errors: list[st
             else:
                 kept.append(port)
             used.add((port.protocol, port.host_port))
-        yield replace(network, ingress=tuple(kept))
+        yield network if len(kept) == len(network.ingress) else replace(network, ingress=tuple(kept))
 
 
 def _unique_range(network: PrivateNetwork, others: Mapping[tuple[int, int], PrivateNetwork]) -> tuple[int, int]:
@@ -54,8 +55,8 @@ def _unique_range(network: PrivateNetwork, others: Mapping[tuple[int, int], Priv
 
     Raises ``ValueError`` if its id or its IP range conflicts with one of ``others``.
     """
-    ip_range = IPv4Network(network.addresses)
-    first, last = int(ip_range[0]), int(ip_range[-1])
+    numbers = numbers_in(network.addresses)
+    first, last = numbers[0], numbers[-1]
     for (start, end), other in others.items():
         if network.id == other.id or (first <= end and start <= last):
             raise ValueError(f"the network {other.id} has the same id or an overlapping IP range")
@@ -66,14 +67,14 @@ def _check_network(network: PrivateNetwork) -> None:
     """Validate a network's id, subnets, addresses and ports. Raises ``ValueError``."""
     if not _ID.fullmatch(network.id):
         raise ValueError("the network id must be eight hexadecimal digits")
-    ip_range = IPv4Network(network.addresses)
+    ip_range, numbers = network.addresses, numbers_in(network.addresses)
     if not network.subnets:
         raise ValueError("this host has no subnet in the network")
     for subnet in network.subnets:
-        if not IPv4Network(subnet).subnet_of(ip_range) or IPv4Network(subnet).num_addresses < 4:
+        if not is_within(subnet, ip_range) or len(numbers_in(subnet)) < 4:
             raise ValueError(f"invalid subnet {subnet}: expected at least 4 addresses within {ip_range}")
     for address in dict.fromkeys(_addresses(network)):
-        if IPv4Address(address) not in ip_range:
+        if number_of(address) not in numbers:
             raise ValueError(f"the address {address} is not in {ip_range}")
     for port in network.ingress:
         if port.protocol not in ("tcp", "udp") or not (0 < port.host_port < 65536 and 0 < port.port < 65536):
@@ -83,7 +84,7 @@ def _check_network(network: PrivateNetwork) -> None:
             ip_address(address)
     answers = dict.fromkeys(addresses for client in network.clients for _, addresses in client.names)
     for address in dict.fromkeys(address for addresses in answers for address in addresses):  # may be in any network
-        IPv4Address(address)
+        number_of(address)
 
 
 def _addresses(network: PrivateNetwork) -> Iterator[str]:
@@ -113,4 +114,4 @@ def _check_peer(peer: Peer) -> None:
     if not peer.routed:
         raise ValueError("the peer has no subnets")
     for subnet in (*peer.routed, *dict(peer.mtus)):
-        IPv4Network(subnet)
+        numbers_in(subnet)

@@ -51,6 +51,10 @@ def bridges_with_rules(rules: Rules) -> frozenset[str]:
     return frozenset(name for line in lines for name in _DEVICE.findall(line))
 
 
+def has_lost_lines(before: Rules, now: Rules) -> bool:
+    return any(set(lines).difference(now.get(table, ())) for table, lines in before.items())
+
+
 def was_flushed(before: Rules, now: Rules, devices: Collection[str]) -> bool:
     """Whether rules are gone that Docker itself keeps for as long as it has these ``devices``."""
     bare = (bridges_with_rules(before) - bridges_with_rules(now)).intersection(devices)

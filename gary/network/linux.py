@@ -13,7 +13,7 @@ import math
 import shutil
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -21,7 +21,6 @@ from typing import Final
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Taken, Wanted, bridge
 from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
-from gary.network.checks import checked
 from gary.network.connection_watch import ConnectionWatch
 from gary.network.conntrack import delete_flows
 from gary.network.damage_watch import DamageWatch
@@ -38,17 +37,16 @@ from gary.network.devices import (
     wanted_devices,
     with_paths,
 )
-from gary.network.dns.resolver import Table
-from gary.network.dns.supervisor import DnsSupervisor, table
+from gary.network.dns.supervisor import DnsSupervisor
 from gary.network.firewall_tables import FirewallTables
 from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.ingress import HostIngress, PortsTaken
-from gary.network.load_balancing_and_isolation import marked, marks, ruleset
-from gary.network.local_agents import is_local_peer, rules, with_local_peers
+from gary.network.load_balancing_and_isolation import marked, marks
 from gary.network.local_detour import Detour, detour_rules
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
 from gary.network.path_watch import PathWatch
+from gary.network.plan import Plan
 from gary.network.system_tools import PACKAGES, ip, missing
 from gary.network.wireguard import Tunnel, host_links
 
@@ -64,29 +62,6 @@ _BURST_S: Final = 10.0
 
 So does a lost peer that returns, and clients wait for those. No full repair begins for this long after that.
 """
-
-
-@dataclass(frozen=True, slots=True)
-class _Plan:
-    """The validated network state, firewall rules and DNS table that are derived from the ``requested`` state.
-
-    Periodic repairs apply the same state repeatedly, so the plan is cached.
-    """
-
-    requested: Wanted
-    valid: Wanted
-    errors: Sequence[str]
-    firewall: str
-    detour: str
-    names: Table
-
-
-def _plan(requested: Wanted, settings: NetworkSettings) -> _Plan:
-    own, errors = checked(requested)
-    neighbours = [peer for peer in own.peers if is_local_peer(peer)]
-    valid = with_local_peers(own, neighbours)
-    firewall, detour = ruleset(valid) + rules(valid, neighbours), detour_rules(own.networks, valid.networks, settings)
-    return _Plan(requested, valid, errors, firewall, detour, table(valid.networks))
 
 
 class LinuxNetwork:
@@ -114,7 +89,7 @@ class LinuxNetwork:
         self._marks: frozenset[int] | None = None
         """The conntrack marks of the replicas in the router's firewall. None until an earlier agent's marks are read.
         """
-        self._plan = _plan(Wanted(), settings)
+        self._plan = Plan(Wanted(), settings)
         self._done: dict[str, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
         self._repaired_at = self._regained_at = -math.inf
@@ -122,6 +97,8 @@ class LinuxNetwork:
         """The host's device change counter at that time."""
         self._is_kept_repaired = False
         self._quiet_repairs = 0
+        self._devices: Devices | None = None
+        """The router's devices as they were last set up, if that is certain. A full repair lists them again."""
         self._plugged: tuple[Mapping[str, str], int] = {}, 0
         """The bridges and veth ports that were last connected, and the device change counter at that time."""
         self._lock = asyncio.Lock()
@@ -161,7 +138,7 @@ class LinuxNetwork:
                 self._done.clear()
                 self._repaired_at, self._repaired_links = time.monotonic(), self._bridges.changes
             if wanted != self._plan.requested:
-                self._plan = _plan(wanted, self._settings)
+                self._plan = Plan(wanted, self._settings)
             failures = list(map(NetworkFailed, self._plan.errors))
             if (
                 wanted.stays_ready
@@ -180,13 +157,14 @@ class LinuxNetwork:
         return self._regained_at < since and (wanted == self._plan.requested or self._repaired_at < since)
 
     def _is_quiet(self, wanted: Wanted) -> bool:
-        """Whether the router is watched for damage, all peers answer, and no device of the host has changed.
+        """Whether the router is watched for damage, all live peers answer, and no device of the host has changed.
 
         Each new container changes the devices, so they count only for a periodic repair, for which nothing waits.
         """
         has_same_links = self._repaired_links == self._bridges.changes or wanted != self._plan.requested
         is_recent = time.monotonic() < self._repaired_at + _QUIET_S and has_same_links
-        return self._is_kept_repaired and is_recent and all(map(self._paths.reaches, self._plan.valid.peers))
+        live = (peer for peer in self._plan.valid.peers if peer.is_probed or not peer.is_lost)
+        return self._is_kept_repaired and is_recent and all(map(self._paths.reaches, live))
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
         wanted = Wanted(tuple(networks))
@@ -194,12 +172,12 @@ class LinuxNetwork:
             await self.apply(wanted)
             return
         async with self._lock:
-            self._plan, self._is_set_up = _plan(wanted, self._settings), False
+            self._plan, self._is_set_up = Plan(wanted, self._settings), False
             await self._ensure_namespace()
             await self._dns.serve(self._plan.names)
 
     async def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        valid = replace(_plan(wanted, self._settings).valid, probe_address=self._plan.valid.probe_address)
+        valid = replace(Plan(wanted, self._settings).valid, probe_address=self._plan.valid.probe_address)
         probes = (largest_echo(self._namespace, valid, peer, self._settings.mtu) for peer in valid.peers)
         return dict(zip((peer.key for peer in valid.peers), await asyncio.gather(*probes), strict=True))
 
@@ -294,9 +272,9 @@ class LinuxNetwork:
             await run("devices", self._set_devices, (layout, valid.probe_address, mtus))
             silent = self._paths.silent
             set_peers = partial(self._tunnel.set_peers, valid.peers, valid.probe_address, silent)
-            await run("tunnel", set_peers, (layout, valid.peers, silent))
+            await run("tunnel", set_peers, (valid.peers, silent))
             await run("probes", partial(self._paths.probe, valid), valid.peers)
-            await run("bridges", self._plug_in_all, layout)
+            await run("bridges", self._connect_bridges, layout)
 
         names = run("dns", partial(self._dns.serve, plan.names), (plan.names, self._quiet_repairs))
         await asyncio.gather(run("firewall", self._set_firewall, plan.firewall), filter_host(), names)
@@ -335,7 +313,8 @@ class LinuxNetwork:
 
     async def _set_devices(self) -> None:
         wanted = self._plan.valid
-        present = await self._list_devices()
+        known = self._devices if self._done.pop("devices", None) else None
+        present = known or await self._list_devices()
         desired = wanted_devices(wanted.networks, self._tunnel.name, self._settings.mtu, self._ingress.router)
         desired = with_paths(desired, wanted, self._tunnel.name, self._settings.mtu)
         if self._tunnel.name not in present.links:
@@ -349,14 +328,21 @@ class LinuxNetwork:
             await ip([*(f"link delete dev {name}" for name in sorted(left)), *creations.values()])
         if lines := changes(present, desired):
             await self._namespace.ip(lines)
+        # The kernel deletes a device's routes together with its last address.
+        self._devices = desired if present.addresses <= desired.addresses else None
 
     async def _list_devices(self) -> Devices:
         return present_devices(*(await self._namespace.ip(["address", "route"])).splitlines())
 
-    async def _plug_in_all(self) -> None:
+    async def _connect_bridges(self) -> None:
+        """Attach the router to the bridges of new networks, or to all in a full repair."""
         wanted = self._plan.valid
         ports = {bridge(network.id): port(network.id, self._settings.port) for network in wanted.networks}
-        present = self._bridges.watch(ports)
+        new = self._bridges.watch(ports)
+        if self._done.pop("bridges", None):
+            await self._plug_in(new)
+            return
+        present = self._bridges.present()
         situation = present, self._bridges.changes
         if situation != self._plugged:
             await self._plug_in(present)

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
-from ipaddress import IPv4Address, IPv4Network, collapse_addresses
 from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
 from gary.network.conntrack import ENDED_RULES
 from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source, router_veth
+from gary.network.ip_ranges import merged, number_of, numbers_in
 
 DNS_PORT: Final = 53
 _DETOURED: Final = 1
@@ -78,7 +78,7 @@ def ruleset(wanted: Wanted) -> str:
     virtual = [address for network in wanted.networks for address in network.virtual]
     ingress = [port for network in wanted.networks for port in network.ingress]
     return _TEMPLATE.format(
-        marks=_marks(marked(wanted)),
+        marks=_marks(_balanced(wanted)),
         arriving=_rules(
             [
                 *(f"ip daddr {vip.address} {_dnat_rule(vip.replicas)}" for vip in virtual if vip.replicas),
@@ -110,9 +110,13 @@ def marked(wanted: Wanted) -> frozenset[int]:
     The kernel puts it on UDP flows and on TCP connections that are not accepted yet, so that those to a removed replica
     can be deleted. Otherwise a retry, or a new connection from the same port, would go to that replica again.
     """
+    return frozenset(map(number_of, _balanced(wanted)))
+
+
+def _balanced(wanted: Wanted) -> set[str]:
     chosen = [vip.replicas for network in wanted.networks for vip in network.virtual]
     chosen += [port.replicas for network in wanted.networks for port in network.ingress]
-    return frozenset(int(IPv4Address(replica)) for replicas in chosen for replica in replicas)
+    return {replica for replicas in chosen for replica in replicas}
 
 
 def marks(listed: str) -> frozenset[int]:
@@ -129,8 +133,8 @@ def _set(elements: Iterable[str]) -> str:
     return f"{{ {', '.join(elements)} }}"
 
 
-def _marks(numbers: Iterable[int]) -> str:
-    elements = [f"{IPv4Address(number)} : {number}" for number in sorted(numbers)]
+def _marks(replicas: Iterable[str]) -> str:
+    elements = [f"{replica} : {number_of(replica)}" for replica in sorted(replicas, key=number_of)]
     return f"elements = {_set(elements)}" if elements else ""
 
 
@@ -159,17 +163,17 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     lost = [subnet for peer in wanted.peers if peer.is_lost for subnet in peer.subnets]
     assigned = [subnet for network in wanted.networks for subnet in network.subnets]
     assigned += [subnet for peer in wanted.peers for subnet in peer.subnets]
-    gone = _set(_merged([*lost, *idle]))
+    gone = _set(merged([*lost, *idle]))
     refusals = [f"ip daddr {gone} reject with tcp reset", f"ip daddr {gone} reject"] if lost or idle else []
     if awaited := [subnet for peer in wanted.peers if peer.is_awaited for subnet in peer.subnets]:
-        refusals.insert(0, f"ip daddr {_set(_merged(awaited))} tcp flags & (syn | ack) != syn accept")
-    unassigned = f"ip daddr != {_set(_merged(assigned))} reject with icmp type host-unreachable"
+        refusals.insert(0, f"ip daddr {_set(merged(awaited))} tcp flags & (syn | ack) != syn accept")
+    unassigned = f"ip daddr != {_set(merged(assigned))} reject with icmp type host-unreachable"
     replies = f"oifname {HOST_VETH} ct state established,related accept"
     cross_network = f"iifname != {HOST_VETH} ip saddr . ip daddr != {pairs} drop"
     # Clients outside the cluster may never get the ICMP error that reports a lower MTU.
     clamp = "tcp flags & syn == syn tcp option maxseg size set rt mtu"
     clamping = [clamp] if any(peer.mtus for peer in wanted.peers) else []
-    unmarking = ["tcp flags & (syn | ack) == syn | ack ct mark set 0"] if marked(wanted) else []
+    unmarking = ["tcp flags & (syn | ack) == syn | ack ct mark set 0"] if _balanced(wanted) else []
     # The detour of this connection is gone. A direct reply would make the client reset it, so it waits for the repair.
     waiting = (
         f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "
@@ -200,16 +204,11 @@ def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
 
 
 def _local_replicas(network: PrivateNetwork) -> list[str]:
-    subnets = [IPv4Network(subnet) for subnet in network.subnets]
+    subnets = [numbers_in(subnet) for subnet in network.subnets]
     replicas = (replica for vip in network.virtual for replica in vip.replicas)
-    return [replica for replica in replicas if any(IPv4Address(replica) in subnet for subnet in subnets)]
+    return [replica for replica in replicas if any(number_of(replica) in subnet for subnet in subnets)]
 
 
 def _local_pairs(networks: Sequence[PrivateNetwork]) -> str:
     """Return the set of sources and destinations that are on the same bridge of this host."""
-    return _set(f"{src} . {dst}" for network in networks for src, dst in product(_merged(network.subnets), repeat=2))
-
-
-def _merged(addresses: Iterable[str]) -> list[str]:
-    """Merge overlapping subnets, because ``nft`` rejects overlaps in a set and peers may claim any subnet."""
-    return [str(subnet) for subnet in collapse_addresses(IPv4Network(address) for address in addresses)]
+    return _set(f"{src} . {dst}" for network in networks for src, dst in product(merged(network.subnets), repeat=2))

@@ -9,10 +9,11 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from dataclasses import replace
-from ipaddress import IPv4Network, collapse_addresses, ip_address
+from ipaddress import ip_address
 from typing import Final
 
 from gary.network.base import Peer, Wanted, router_of
+from gary.network.ip_ranges import is_within, merged
 
 _RULES: Final = """\
 table arp gary {{
@@ -41,10 +42,12 @@ def is_local_peer(peer: Peer) -> bool:
 
 def with_local_peers(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
     """Return ``wanted`` with the subnets of peers on this same host treated as local, and without those peers."""
-    subnets = [IPv4Network(subnet) for peer in neighbours for subnet in peer.subnets]
+    if not neighbours:
+        return wanted
+    subnets = [subnet for peer in neighbours for subnet in peer.subnets]
     networks = []
     for network in wanted.networks:
-        theirs = [str(subnet) for subnet in subnets if subnet.subnet_of(IPv4Network(network.addresses))]
+        theirs = [subnet for subnet in subnets if is_within(subnet, network.addresses)]
         networks.append(replace(network, subnets=(*network.subnets, *theirs)))
     return replace(
         wanted, networks=tuple(networks), peers=tuple(peer for peer in wanted.peers if peer not in neighbours)
@@ -56,8 +59,7 @@ def rules(wanted: Wanted, neighbours: Sequence[Peer]) -> str:
 
     The router still answers their ARP requests for its own addresses.
     """
-    theirs = (IPv4Network(subnet) for peer in neighbours for subnet in peer.subnets)
-    subnets = ", ".join(str(subnet) for subnet in collapse_addresses(theirs))
+    subnets = ", ".join(merged(subnet for peer in neighbours for subnet in peer.subnets))
     own = ", ".join(router_of(network.subnets[0]) for network in wanted.networks)
     rule = f"arp saddr ip {{ {subnets} }} arp daddr ip != {{ {own} }} drop" if subnets else ""
     return _RULES.format(rule=rule)

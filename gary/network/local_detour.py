@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from ipaddress import IPv4Network, collapse_addresses
 from itertools import product
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork
 from gary.network.devices import DETOUR_MARK, mac_address
 from gary.network.firewall_tables import FirewallTables
+from gary.network.ip_ranges import merged
 from gary.network.system_tools import table_removal
 
 _log = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ def detour_rules(own: Sequence[PrivateNetwork], local: Sequence[PrivateNetwork],
 
 
 def _merged(networks: Sequence[PrivateNetwork]) -> list[str]:
-    return list(map(str, collapse_addresses(IPv4Network(subnet) for each in networks for subnet in each.subnets)))
+    return merged(subnet for each in networks for subnet in each.subnets)
 
 
 class Detour:

@@ -13,10 +13,10 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
-from ipaddress import IPv4Network
 from typing import Final
 
 from gary.network.base import PROBE_SIZES_BYTES, NetworkFailed, Peer, Wanted, router_of
+from gary.network.ip_ranges import is_within
 from gary.network.namespace import Namespace
 
 _log = logging.getLogger(__name__)
@@ -115,6 +115,6 @@ def _routers(wanted: Wanted, peer: Peer) -> tuple[str, str]:
     """Return the addresses of this host's router and the peer's in a common network. Every Gary version has these."""
     for theirs in peer.subnets:
         for network in wanted.networks:
-            if IPv4Network(theirs).subnet_of(IPv4Network(network.addresses)):
+            if is_within(theirs, network.addresses):
                 return router_of(network.subnets[0]), router_of(theirs)
     raise NetworkFailed(f"cannot probe the peer at {peer.endpoint}: it is not in any network of this host")

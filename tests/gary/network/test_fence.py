@@ -342,6 +342,19 @@ async def test_renewals_cause_no_repair_of_the_firewall(pair: Pair) -> None:
         await asyncio.wait_for(watch.changed(), PATIENCE_S)
 
 
+async def test_the_firewall_watch_tells_new_rules_from_other_changes(pair: Pair) -> None:
+    changes = {
+        "add table ip other; add chain ip other one": False,
+        "add table ip gary-1-guard; add rule ip other one accept": True,
+        "flush table ip other; add rule ip other one accept": False,
+    }
+    with contextlib.closing(firewall_watch(pair.host)) as watch:
+        for change, has_only_new_rules in changes.items():
+            pair.host.machine.run(["nft", change])
+            await asyncio.wait_for(watch.changed(), PATIENCE_S)
+            assert watch.forget_changes() is has_only_new_rules
+
+
 def test_a_lease_waits_for_no_thread_that_is_busy_with_the_disk(pair: Pair, tmp_path: Path) -> None:
     async def renew_beside_blocked_threads() -> list[tuple[str, ...]]:
         loop, disk = asyncio.get_running_loop(), threading.Event()

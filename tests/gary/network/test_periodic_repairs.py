@@ -82,3 +82,10 @@ def test_the_changes_after_a_lost_peer_returns_wait_for_no_repair() -> None:
         host.make_bridge(shop)
         assert host.agent.apply(Wanted((shop,), (peer,))) == ""
         assert not repairs_router(host, Wanted((shop,), (peer,)))
+
+
+def test_a_dead_peer_causes_no_repairs() -> None:
+    with hosts(2) as (host, other):
+        wanted = Wanted((network(SHOP, 1),), (replace(other.peer(part(SHOP, 2)), is_lost=True),))
+        set_up(host, wanted)
+        wait_until_quiet(host, wanted)
