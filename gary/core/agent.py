@@ -240,10 +240,9 @@ class Agent:
         here = self.here
         here.clock.now = now
         here.storage_checks.write_ended(has_failed=False)
-        if not here.write_queue.persisted(token, now):
-            for deployment in list(here.deployments.values()):
-                if deployment.persisted(token, now):
-                    break
+        here.write_queue.persisted(token, now)
+        if (deployment := self._take_writer(token)) is not None:
+            deployment.persisted(token, now)
         return self._finish()
 
     def persist_failed(self, token: int, reason: str, now: float) -> list[Effect]:
@@ -256,10 +255,12 @@ class Agent:
             if here.write_queue.persist_failed(reason):
                 here.events.tell("storage", f"cannot write to disk: {reason}; retrying")
             here.emit([SetAlarm(Alarm("rewrite", "", 0), RETRY_WRITE_S)])
-        for deployment in list(here.deployments.values()):
-            if deployment.replication.persist_failed(token, reason):
-                break
+        if (deployment := self._take_writer(token)) is not None:
+            deployment.replication.persist_failed(token, reason)
         return self._finish()
+
+    def _take_writer(self, token: int) -> Deployment | None:
+        return self.here.deployments.get(self.here.writers.pop(token, ""))
 
     def write_hangs(self, error: str, now: float) -> list[Effect]:
         """Handle a disk write that takes far longer than on a busy disk. It may still finish."""

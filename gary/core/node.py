@@ -123,6 +123,8 @@ class Node:
         self.pace = swim_config.probe_interval_s / PROFILES["lan"].probe_interval_s
         self.deployments: dict[DeploymentId, Deployment] = {}
         self.counters: Counter[str] = Counter()
+        self.writers: dict[int, DeploymentId] = {}
+        """The deployment of each disk write that is in progress, by the write's token."""
         self.invited_slots: Counter[NodeId] = Counter()
         self.left_deployments: dict[DeploymentId, None] = {}
         self.perform_swim = perform_swim

@@ -94,6 +94,7 @@ class Member:
     settled: int = formats.FIRST
     occupied: tuple[IPv4Network, ...] = ()
     now: float = 100.0
+    writers: dict[int, str] = field(default_factory=dict)
     invited_slots: Counter[NodeId] = field(default_factory=Counter)
     counted: Counter[str] = field(default_factory=Counter)
     sent: list[tuple[NodeId, Message]] = field(default_factory=list)

@@ -177,6 +177,11 @@ def test_no_container_of_many_applications_is_stopped_or_started_twice(independe
     assert (many[event]["starts"], many[event]["stops"]) == (starts, 0)
 
 
+def test_a_failover_of_many_applications_evaluates_each_change_once(independent):
+    _, many = independent
+    assert many["host loss"]["evaluations"] < 32
+
+
 def test_an_idle_node_does_no_more_work_with_twice_as_many_applications():
     def idle_work(applications):
         cluster = cluster_of(4, 1, has_private_networks=True)

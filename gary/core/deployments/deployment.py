@@ -169,7 +169,16 @@ class Deployment:
     # Messages about the document
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> None:
-        if self.replication.received_sync(sender, sync, now) and not self.defer_news():
+        """During a burst of work, changes are evaluated once they are on disk, and not also before.
+
+        A write that fails or hangs becomes a fault of the host, and that causes an evaluation too.
+        """
+        may_wait = self._node.burst_factor > 1 and not self._node.conditions.faults
+        if not self.replication.received_sync(sender, sync, now):
+            return
+        if may_wait and self.unwritten:
+            self._pass_on_news()
+        elif not self.defer_news():
             self.evaluate_soon(now)
 
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
@@ -288,14 +297,11 @@ class Deployment:
         is_affected = is_known or depends_on_all_nodes(state, self._node.cluster.alive)
         return may_help or (is_affected and not self.defer_news())
 
-    def persisted(self, token: int, now: float) -> bool:
-        """Handle the completion of a disk write. Return False if the write is not this deployment's."""
+    def persisted(self, token: int, now: float) -> None:
+        """Handle the completion of a disk write."""
         is_own = self.replication.is_writing_own
-        if not self.replication.persisted(token, now):
-            return False
-        if is_own or not self.defer_news():
+        if self.replication.persisted(token, now) and (is_own or not self.defer_news()):
             self._node.evaluate(self.id)
-        return True
 
     def alarm(self, token: int, now: float) -> None:
         if token != self._alarm_token:
@@ -317,15 +323,18 @@ class Deployment:
 
         Commands, traffic and replicated data do not wait for that evaluation.
         """
-        here = self._node
         if not self._news.defer():
             return False
+        self._pass_on_news()
+        return True
+
+    def _pass_on_news(self) -> None:
+        here = self._node
         self.replication.check_waiting()
         here.networks.look_soon(self.id)
         here.addresses.look_soon(self.id)
         if here.node in self.state.group_nodes:
             here.replicator.look_soon(self.id)
-        return True
 
     def evaluate_soon(self, now: float) -> None:
         """Evaluate now, unless the deployment is large and has just been evaluated.

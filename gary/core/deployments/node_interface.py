@@ -254,6 +254,7 @@ class MemberNode(Protocol):
     settings: Settings
     rng: random.Random
     counters: Counter[str]
+    writers: dict[int, DeploymentId]
     invited_slots: Counter[NodeId]
     """How many slots of any deployment this node has given to each node since the agent started."""
     clock: Clock

@@ -106,13 +106,16 @@ class NetworkCache:
     def ranges(self) -> RangeSet:
         """Return the IP ranges of the networks on this host, each owned by its deployment."""
         known, invalid, self._invalid_ranges = self._ranges_by_id, self._invalid_ranges, set()
-        if invalid or known.keys() != self._deployments.keys():
-            found = self._ranges_by_id = {
-                id: self._ranges_in(deployment.network_state) if id in invalid or id not in known else known[id]
-                for id, deployment in self._deployments.items()
-            }
-            if found != known:
-                self._ranges = RangeSet.owned((range, id) for id, ranges in found.items() for range in ranges)
+        has_changed = False
+        if known.keys() != self._deployments.keys():
+            invalid |= known.keys() ^ self._deployments.keys()
+        for id in invalid:
+            before = known.pop(id, [])
+            if id in self._deployments:
+                known[id] = self._ranges_in(self._deployments[id].network_state)
+            has_changed |= before != known.get(id, [])
+        if has_changed:
+            self._ranges = RangeSet.owned((range, id) for id in self._deployments for range in known[id])
         return self._ranges
 
     def _ranges_in(self, state: State) -> list[IPv4Network]:

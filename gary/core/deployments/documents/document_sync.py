@@ -93,7 +93,7 @@ class Replication:
         self.durable_promises = self._promised() if is_restored else frozenset()
         self.durable_homes = self._homes() if is_restored else frozenset()
         self._exchange = Exchange(document.replica, here.rng, name=here.node)
-        self._outbox = WriteQueue(here.next_number, here.emit)
+        self._outbox = WriteQueue(self._next_write_token, here.emit)
         self.is_writing_own = False
         """Whether this node has made a change since all writes were last on disk."""
         self._appended = 0
@@ -211,6 +211,11 @@ class Replication:
         """Write a full snapshot of the document to disk. This is done initially and after many appended changes."""
         self._appended = 0
         self._persist((PutSnapshot(self._id, self.document.replica.save()),), (), now, None)
+
+    def _next_write_token(self) -> int:
+        token = self._node.next_number()
+        self._node.writers[token] = self._id
+        return token
 
     def _persist(self, writes: Sequence[Write], outgoing: Iterable[Outgoing], now: float, after: After | None) -> None:
         epoch = self.document.epoch
