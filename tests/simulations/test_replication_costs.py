@@ -10,6 +10,7 @@ from gary.cli.client import Client
 from gary.cli.first_copies import copy_warnings
 from gary.data.snapshots import DiskActivity
 from gary.spec import Partition
+from gary.spec.replication import Replicate
 from simulations.content.images import ContentFailed
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, Replicated, database
@@ -81,3 +82,17 @@ def test_the_wait_for_the_next_scrub_does_not_pile_up_timers() -> None:
     for host in world.cluster.hosts:
         (group,) = host.agent.here.replicator.all_groups()
         assert sum(map(len, group.local.batches._timers.values())) < 10
+
+
+@pytest.mark.long
+def test_a_usual_round_advances_a_group_only_a_few_times_and_still_thins_its_history() -> None:
+    world = Replicated(3)
+    world.deploy(database(Partition.FAILOVER, Replicate(max_data_loss_s=61.0, history_bytes=0)))
+    world.cluster.run(70.0)  # From now on, the renewals raise the minimum.
+    groups = [group.local for host in world.cluster.hosts for group in host.agent.here.replicator.all_groups()]
+    before = [(group.advances, group.store.newest.sequence) for group in groups]
+    world.cluster.run(48.0)
+    for group, (advances, sequence) in zip(groups, before, strict=True):
+        assert group.store.newest.sequence - sequence == 12
+        assert group.advances - advances <= 12 * 4
+        assert len(group.store.snapshots) <= 3

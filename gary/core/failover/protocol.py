@@ -187,6 +187,11 @@ def holds_lease(voter: Voter, record: Record, grants: Collection[NodeId]) -> boo
     return voter.is_home and voter.live == record.term and voter.node in grants and record.has_half(grants)
 
 
+def without_minimum(record: Record) -> Record:
+    """Return what stays the same in a record while its data keeps changing."""
+    return replace(record, version=0, minimum=0)
+
+
 def lacks_only_minimum(stored: Voter, voter: Voter) -> bool:
     """Whether ``stored`` has all that a lease needs of ``voter``, except the minimum."""
     record = replace(voter.record, version=stored.record.version, minimum=stored.record.minimum)

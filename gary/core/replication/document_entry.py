@@ -16,6 +16,7 @@ from gary.core.deployments.data.group_homes import (
 )
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, stored_sources
 from gary.core.deployments.documents.draft import Draft
+from gary.core.failover.protocol import without_minimum
 from gary.core.failover.records import GroupEntry, Stage, Takeover
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of
@@ -93,4 +94,4 @@ def _pause_slots(group: Participant, draft: Draft) -> None:
 
 
 def _essentials(entry: GroupEntry) -> GroupEntry:
-    return replace(entry, record=replace(entry.record, version=0, minimum=0))
+    return replace(entry, record=without_minimum(entry.record))

@@ -49,6 +49,7 @@ from gary.core.replication.home.versions import needed_for_rollbacks
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
+from gary.core.replication.routine_reports import is_routine
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.store.history import kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
@@ -97,6 +98,7 @@ class Group:
 
     def received(self, sender: NodeId, report: Report, *, is_repeated: bool = False) -> None:
         local, before = self.local, self.local.voter
+        has_news = not is_repeated and not is_routine(local, sender, report)
         local.note_report(sender, report)
         self._learn(report.record)
         if not local.is_exiting:  # Otherwise the home's next message would drop the note of this very shutdown.
@@ -115,9 +117,10 @@ class Group:
         self.candidacy.received(sender, report)
         if report.kind in (Kind.QUERY, Kind.RENEW, Kind.ELECT):
             local.send({sender}, answer, report.number)  # The term in a reply is the vote or the refusal.
-        # An idle group gets only repeated renewals, which change no decision.
-        if not is_repeated or local.now >= self._advanced_at + ADVANCE_S_MAX:
+        if has_news or local.now >= self._advanced_at + ADVANCE_S_MAX:
             local.wake(local.now)
+        elif local.voter.is_home and not is_repeated:
+            self.home.continue_round()
 
     def _vote(self, election: Election) -> None:
         local = self.local
@@ -173,7 +176,7 @@ class Group:
         local.starts.observe()
         self._check_host()
         self._scrubs.advance(self.home.snapshot_restore)
-        if self._must_step_down():
+        if must_step_down := self._must_step_down():
             # Until this home is deposed, the next one may continue from the data of a committed restore.
             end = self.home.cancel_operations if local.voter.is_home else self.home.end_operations
             end("another node has taken over")
@@ -187,8 +190,26 @@ class Group:
         self.home.check_holds()
         if local.store.contents is not None and (local.is_durable or local.is_stored_enough):
             self._thin()
+        if local.voter.is_home and not must_step_down:
+            self.home.check_store()
         self.late_copies.advance()
         self.job_results.advance()
+        local.note_advanced(is_steady=not must_step_down and self._is_steady())
+
+    def _is_steady(self) -> bool:
+        """Whether nothing is under way but renewals and rounds, whose usual steps then need no advance."""
+        local, contents = self.local, self.local.store.contents
+        if contents is None or contents.is_short_of_space or local.store.errors or local.spec is None:
+            return False
+        if not local.is_durable or local.is_exiting or len(local.record.voters) != 1:
+            return False
+        if self.candidacy.election is not None or self.candidacy.is_promoting:
+            return False
+        if local.voter.is_home:
+            return self.home.is_steady and not self.late_copies.count
+        return (
+            local.here.node in local.record.holders and self._holder.keeps_copies and not self._holder.may_be_needed()
+        )
 
     def _check_host(self) -> None:
         """Check the host of a holder that may soon take over. Repair the store once its disk works again."""
@@ -285,7 +306,7 @@ class Group:
         is_due = names and (names != self._thinned[0] or local.is_due(self._thinned[1] + THIN_AGAIN_S))
         if is_due and local.store.is_ready_for(DeleteSnapshots):
             self._thinned = names, local.now
-            local.store.change(DeleteSnapshots(local.saved.store, names))
+            local.store.change(DeleteSnapshots(local.saved.store, names), is_routine=True)
 
     def _needed(self) -> set[Position]:
         """Return the snapshots that increments, backups and restores need."""

@@ -91,7 +91,8 @@ class Lease:
         """Return the addresses of the slot's container on this node, in its promised and its current version."""
         group, state = self._group, self._group.state
         here, promise = group.here, state.promise(group.here.node, slot)
-        services = (state.service(slot), None if promise is None else state.promised(promise))
+        current, promised = state.service(slot), None if promise is None else state.promised(promise)
+        services = (current,) if promised is current else (current, promised)
         shared, id = here.networks.shared(state), group.deployment.id
         found = (attachments(id, state, here.node, slot, each, here.networks.mtu, shared) for each in services if each)
         return frozenset(attachment.address for each in found for attachment in each)
@@ -105,7 +106,7 @@ class Lease:
     def _wanted_addresses(self) -> frozenset[str]:
         one_offs = self._group.deployment.slot_supervisor.one_offs.addresses(self._group.data_slots)
         current = one_offs.union(*map(self.addresses_of, self._group.slots))
-        return current if self._group.has_stopped() else current | self.addresses
+        return current if current >= self.addresses or self._group.has_stopped() else current | self.addresses
 
     def renew(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
         """Take the next step of a renewal. ``before`` may update the record before grants are requested.
@@ -166,10 +167,10 @@ class Lease:
             and upholds_minimum(renewal.record, report.record, report.newest)
         ):
             renewal.grants.add(node)
-            if self._is_usual(renewal) and self._is_granted(renewal):
-                self._activate(renewal)
-            else:
+            if not self._is_usual(renewal):
                 self._group.wake(self._group.now)
+            elif self._is_granted(renewal):
+                self._activate(renewal)
 
     def _prepare(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
         group, number = self._group, self._group.here.next_number()

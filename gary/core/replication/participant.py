@@ -81,6 +81,7 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``advances``: how often the group has been advanced.
+    - ``is_steady``: the last advance has left nothing to wait for, except the usual renewals and rounds.
     - ``is_exiting``: the agent is about to exit.
     """
 
@@ -103,7 +104,7 @@ class Participant:
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait = VoteWait(here.node, here.clock.now, has_booted=self.has_booted)
-        self.is_exiting = False
+        self.is_steady = self.is_exiting = False
         self.advances = 0
         self._going_down: dict[NodeId, int] = {}
         self._look_soon = look_soon
@@ -278,21 +279,33 @@ class Participant:
 
     def note_advance(self) -> None:
         self.advances += 1
+        self.store.wake_when_free()
+
+    def note_advanced(self, *, is_steady: bool) -> None:
+        self.is_steady = is_steady
+        if not is_steady:
+            self.store.wake_when_free()
 
     # Durable state and messages
 
     def save(self, saved: SavedGroup, *, even_if_unchanged: bool = False) -> None:
         def written(now: float) -> None:
-            self.durable = saved
+            stored, self.durable = self.durable, saved
             self._unwritten -= 1
             self._flush()
-            self._look_soon()
+            if not self._is_routine_write(stored):
+                self._look_soon()
 
         if (even_if_unchanged or saved != self.saved) and not self.is_dropped:
             self.saved = saved
             self._unwritten += 1
             write = stored_records.put_group(saved.store.deployment, self.id, encode_saved(saved))
             self.here.persist([write], written)
+
+    def _is_routine_write(self, before: SavedGroup) -> bool:
+        """Whether only the minimum has risen, as it does in every renewal while the data keeps changing."""
+        is_same = replace(self.saved, voter=before.voter) == before and lacks_only_minimum(before.voter, self.voter)
+        return self.is_steady and is_same and reaches_minimum(self.record, self.store.newest)
 
     def save_voter(self, voter: Voter) -> None:
         if voter != self.voter:

@@ -11,10 +11,11 @@ from gary.core.deployments.data.data_check import unheard_owners
 from gary.core.deployments.data.group_homes import has_started_since_removal
 from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover import stages
-from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise
-from gary.core.failover.records import Kind, Stage, name_of
+from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum, revise, without_minimum
+from gary.core.failover.records import Intent, Kind, Stage, name_of
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
+    DeleteSnapshots,
     ExportData,
     ImportData,
     OpenStore,
@@ -33,7 +34,7 @@ from gary.core.replication.home.successors import must_stop_with_agent, successo
 from gary.core.replication.home.versions import Versions
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase, SnapshotHold
-from gary.core.replication.participant import Participant
+from gary.core.replication.participant import EARLY_S, Participant
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
 from gary.data.base import DataMount
@@ -287,7 +288,15 @@ class Home:
             self._take_due_snapshot()  # The services keep writing while the agent's own disk fails.
         if group.voter.is_home:
             self._announce()
-            self._check_store()
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether the live data is ready, and no operation, hold or fault waits for anything."""
+        is_ready = self._group.saved.stage is Stage.READY and self._group.outbox.intent is Intent.STAYS
+        return is_ready and not self._operations and not self._holds
+
+    def continue_round(self) -> None:
+        self._schedule.continue_round()
 
     def _is_term_stored(self) -> bool:
         """Whether a restarted agent would continue the same live data. A snapshot needs no other state on disk."""
@@ -467,6 +476,20 @@ class Home:
 
         While nothing changes, a node is told once in each interval that its copy is still current.
         """
+        group, pause_s = self._group, 0.5 if isinstance(self.operation, Handover) else RENEW_S
+
+        def check() -> None:
+            if not group.is_steady or self._nodes_behind():
+                group.wake(group.now)
+
+        if group.now >= self._announced_at + pause_s - EARLY_S and (behind := self._nodes_behind()):
+            self._announced_at = group.now
+            group.send(behind, Kind.QUERY)
+            group.batches.call_at(group.now + pause_s, check)
+        elif (self.is_operating or not group.is_steady) and group.now < self._announced_at + pause_s:
+            group.wake(self._announced_at + pause_s)  # A handover changes the length of a running pause.
+
+    def _nodes_behind(self) -> set[NodeId]:
         group, behind = self._group, set()
         since = (
             -math.inf
@@ -475,28 +498,28 @@ class Home:
         )
         for node in group.record.nodes - {group.here.node}:
             report = group.report_of(node, since)
-            is_informed = report is not None and _without_minimum(report.record) == _without_minimum(group.record)
+            is_informed = report is not None and without_minimum(report.record) == without_minimum(group.record)
             lacks_copy = report is not None and node in group.record.holders and report.newest != group.store.newest
             if node in group.here.cluster.alive and (not is_informed or lacks_copy):
                 behind.add(node)
         if self._target:
             behind.add(self._target)
-        pause_s = 0.5 if isinstance(self.operation, Handover) else RENEW_S
-        if behind and group.is_due(self._announced_at + pause_s):
-            self._announced_at = group.now
-            group.send(behind, Kind.QUERY)
-            group.wake(group.now + pause_s)
+        return behind
 
-    def _check_store(self) -> None:
+    def check_store(self) -> None:
         """Let the store grow in time, and notice when it fails. Both are less urgent while nothing is written."""
         group = self._group
         is_idle = self._schedule.is_idle and not (self.data_failure() or group.store.space_error)
         group.writes.check(IDLE_CHECK_S if is_idle else CHECK_S)
         group.wake(next_renewal_at(group.now + IDLE_ADVANCE_S * is_idle))
         open_at = next_renewal_at(self._opened_at + IDLE_CHECK_S * is_idle)
-        if group.store.contents is not None and group.is_due(open_at) and group.store.is_ready_for(OpenStore):
+        if group.store.contents is None or not group.is_due(open_at):
+            return
+        if group.store.running in (TakeSnapshot, DeleteSnapshots) and not group.store.errors:
+            self._opened_at = group.now  # These list the store too.
+        elif group.store.is_ready_for(OpenStore):
             self._opened_at = group.now
-            group.store.open(group.saved.store, group.store.size_bytes)
+            group.store.change(OpenStore(group.saved.store, group.store.size_bytes), is_routine=True)
 
     # Ending replication
 
@@ -525,7 +548,3 @@ class Home:
             export()
         else:
             group.take_snapshot(group.record.term, lambda _: export(), kept_for)
-
-
-def _without_minimum(record: Record) -> Record:
-    return replace(record, version=0, minimum=0)

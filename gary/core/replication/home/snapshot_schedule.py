@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.failover.records import Stage, name_of
 from gary.core.io.snapshot_requests import WatchStore
+from gary.core.replication.lease import next_renewal_at
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
@@ -109,6 +110,12 @@ class SnapshotSchedule:
         if self._rested_at == math.inf:
             self._end_round(newest, group.spec.settings)
 
+    def continue_round(self) -> None:
+        """Follow a write or a holder's report in a steady group. Other decisions wait until the next renewal."""
+        group = self._group
+        self.advance()
+        group.wake(group.now if group.spec is None or self.is_due(group.spec.settings) else next_renewal_at(group.now))
+
     def is_due(self, settings: Replicate) -> bool:
         group, newest = self._group, self._group.store.newest
         is_stuck = group.store.watched is not None and group.is_due(group.store.watched.ends_at + OVERDUE_S)
@@ -154,7 +161,10 @@ class SnapshotSchedule:
             elif position == store.newest and position != self._changed_since:
                 self._current_at[position] = ends_at
                 store.note_current(position, ends_at + group.here.clock.wall_offset_s)
-            group.wake(group.now)
+            if has_changed and group.is_steady and group.voter.is_home and not group.is_dropped:
+                self.continue_round()
+            else:
+                group.wake(group.now)
 
         store.begin_watch(position, ends_at)
         # The snapshot that follows a failure reports its cause.

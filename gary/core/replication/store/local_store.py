@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -14,7 +15,7 @@ from gary.core.io.base import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot, ReserveSpace
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
-from gary.data.snapshots import LIVE, Store, StoreContents
+from gary.data.snapshots import LIVE, Store, StoreContents, StoredSnapshot
 from gossip.backoff import Backoff
 
 RETRY_S = 5.0
@@ -53,7 +54,7 @@ class LocalStore:
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
         self.running: type | None = None
-        self._accepts_damage = self.may_have_imported = False
+        self._accepts_damage = self._is_awaited = self.may_have_imported = False
         self.size_bytes = 0
         self.watched: Watch | None = None
         self.load = DiskLoad()
@@ -62,6 +63,7 @@ class LocalStore:
         self._report = report
         self._record = record
         self._retries: dict[type, tuple[float, float]] = {}
+        self._decoded: dict[StoredSnapshot, Snapshot] = {}
         self._current_s: dict[Position, float] = {}
 
     @property
@@ -159,7 +161,12 @@ class LocalStore:
         if self._node.clock.now < retry_at:
             self._wake(retry_at)
             return False
+        self.wake_when_free()
         return not self.is_busy
+
+    def wake_when_free(self) -> None:
+        """Advance the group after the running request, even if that is routine."""
+        self._is_awaited = True
 
     def open(self, store: Store, size_bytes: int, done: Callable[[], None] = lambda: None) -> None:
         def opened() -> None:
@@ -168,30 +175,41 @@ class LocalStore:
 
         self.change(OpenStore(store, size_bytes), opened)
 
-    def change(self, request: IoRequest[StoreContents], done: Callable[[], None] = lambda: None) -> None:
-        """Send ``request`` if that is possible now, and call ``done`` if it succeeds."""
+    def change(
+        self, request: IoRequest[StoreContents], done: Callable[[], None] = lambda: None, *, is_routine: bool = False
+    ) -> None:
+        """Send ``request`` if that is possible now, and call ``done`` if it succeeds.
+
+        ``is_routine``: its success advances the group only if the store's condition has changed, or a step has waited.
+        """
 
         def answered(contents: StoreContents) -> None:
+            before = self._condition()
             self.update(contents)
+            self._is_awaited |= self._condition() != before
             done()
 
-        self.ask(request, answered)
+        self.ask(request, answered, is_routine=is_routine)
 
-    def ask(self, request: IoRequest[T], answered: Callable[[T], None]) -> None:
+    def _condition(self) -> object:
+        return self.contents and replace(self.contents, snapshots=(), activity=None), self.newest
+
+    def ask(self, request: IoRequest[T], answered: Callable[[T], None], *, is_routine: bool = False) -> None:
         kind, clock = type(request), self._node.clock
 
         def succeeded(result: T) -> None:
             self.running = None
             self.forget_failure(kind)
             answered(result)
-            self._wake(clock.now)
+            if self._is_awaited:
+                self._wake(clock.now)
 
         def failed(reason: str) -> None:
             self.running = None
             self.record_failure(kind, reason)
 
         if self.is_ready_for(kind):
-            self.running = kind
+            self.running, self._is_awaited = kind, not is_routine
             self.may_have_imported |= kind is ImportData
             self._perform(request, succeeded, failed)
 
@@ -226,16 +244,24 @@ class LocalStore:
         self.load.note(None if contents is None else contents.activity, self._node.clock.now)
         if before is not None and contents is not None and before.snapshots == contents.snapshots:
             return
-        self.snapshots = () if contents is None else readable_snapshots(contents, self._node.counters)
-        self._current_s = {position: at_s for position, at_s in self._current_s.items() if self.find(position)}
+        self._decoded = {} if contents is None else _decoded(contents, self._node.counters, self._decoded)
+        self.snapshots = tuple(self._decoded.values())
+        present = {snapshot.position for snapshot in self.snapshots}
+        self._current_s = {position: at_s for position, at_s in self._current_s.items() if position in present}
 
 
 def readable_snapshots(contents: StoreContents, counters: Counter[str]) -> tuple[Snapshot, ...]:
     """Return a store's snapshots, oldest first."""
+    return tuple(_decoded(contents, counters, {}).values())
+
+
+def _decoded(
+    contents: StoreContents, counters: Counter[str], known: Mapping[StoredSnapshot, Snapshot]
+) -> dict[StoredSnapshot, Snapshot]:
     readable = []
     for stored in contents.snapshots:
         try:
-            readable.append(read_snapshot(stored))
+            readable.append((stored, known.get(stored) or read_snapshot(stored)))
         except ValueError:
             counters["snapshots_unreadable"] += 1
-    return tuple(sorted(readable, key=lambda snapshot: snapshot.position))
+    return dict(sorted(readable, key=lambda pair: pair[1].position))
