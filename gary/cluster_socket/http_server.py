@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from http.server import BaseHTTPRequestHandler
-from typing import Any, Final, cast
+from http import HTTPStatus
+from typing import Final
 from urllib.parse import parse_qs, unquote
 
 from gary.cluster_socket.base import Listing
@@ -31,6 +31,7 @@ from gary.cluster_socket.docker_api import (
     is_wanted,
     parse_filters,
 )
+from gary.cluster_socket.request_heads import read_head
 
 CONNECTIONS_MAX: Final = 128
 IDLE_S: Final = 60.0
@@ -77,23 +78,47 @@ class HttpServer:
 
     def _handle(self, connection: socket.socket) -> None:
         try:
-            with connection, suppress(ConnectionError, TimeoutError):  # The client has gone, or reads nothing.
-                _Handler(connection, ("", 0), cast(Any, self))
+            with connection, suppress(EOFError, ConnectionError, TimeoutError):  # The client has gone, or is idle.
+                _Handler(connection, self).run()
         finally:
             self._free.release()
 
 
-class _Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    timeout = IDLE_S
+class _Handler:
+    """Answers the requests of one connection."""
 
-    @property
-    def _server(self) -> HttpServer:
-        return cast(HttpServer, self.server)
+    def __init__(self, connection: socket.socket, server: HttpServer) -> None:
+        self._connection = connection
+        self._server = server
+        self._method = ""
 
-    def do_GET(self) -> None:
-        path, _, query = self.path.partition("?")
-        segments = [unquote(part) for part in re.sub(r"^/v[0-9.]+/", "/", path).split("/") if part]
+    def run(self) -> None:
+        self._connection.settimeout(IDLE_S)
+        with self._connection.makefile("rb") as reader:
+            while self._answer_next(reader.readline):
+                self._method = ""
+        # If the socket closed now, a client that is still sending would report a broken pipe instead of the answer.
+        self._connection.shutdown(socket.SHUT_WR)
+        left = DISCARDED_BYTES_MAX
+        while left > 0 and (discarded := self._connection.recv(1 << 16)):
+            left -= len(discarded)
+
+    def _answer_next(self, read_line: Callable[[int], bytes]) -> bool:
+        """Answer one request, and return whether another one may follow."""
+        try:
+            self._method, target, is_last = read_head(read_line)
+        except Refusal as refusal:
+            self._refuse(refusal.status, str(refusal))
+            return False
+        if self._method not in ("GET", "HEAD"):
+            self._refuse(403, "this socket is read-only (x-gary.docker_socket: cluster)")
+            return False
+        self._get(target)
+        return not is_last
+
+    def _get(self, target: str) -> None:
+        path, _, query = target.partition("?")
+        segments = [unquote(part) for part in re.sub(r"^/+v[0-9.]+/", "/", path).split("/") if part]
         try:
             filters = parse_filters(parse_qs(query).get("filters", [""])[0])
             if segments == ["_ping"]:
@@ -104,9 +129,6 @@ class _Handler(BaseHTTPRequestHandler):
                 self._send(200, json.dumps(self._answer(segments, filters)).encode())
         except Refusal as refusal:
             self._refuse(refusal.status, str(refusal))
-
-    def do_HEAD(self) -> None:
-        self.do_GET()
 
     def _answer(self, path: list[str], filters: Fields) -> object:
         server = self._server
@@ -128,14 +150,14 @@ class _Handler(BaseHTTPRequestHandler):
         with server.changed:
             seen = server.recent if time.monotonic() < server.changed_at + RECENT_S else server.listing
         self._send_head(200, {"Content-Type": "application/json", "Transfer-Encoding": "chunked"})
-        while self.command == "GET":
+        while self._method == "GET":
             self._wait(partial(self._has_changed, seen))
             before, seen, now_ns = seen, server.listing, time.time_ns()
             assert seen is not None
             for event in events(before, seen):
                 if is_wanted(event, filters):
                     line = json.dumps({**event, "time": now_ns // 10**9, "timeNano": now_ns}).encode() + b"\n"
-                    self.wfile.write(b"%x\r\n%s\r\n" % (len(line), line))
+                    self._connection.sendall(b"%x\r\n%s\r\n" % (len(line), line))
 
     def _has_changed(self, seen: Listing | None) -> bool:
         return self._server.listing is not seen
@@ -143,24 +165,11 @@ class _Handler(BaseHTTPRequestHandler):
     def _wait(self, is_over: Callable[[], bool]) -> None:
         """Wait until ``is_over``. Raises ``ConnectionError`` if the client has disconnected meanwhile."""
         hangup = select.poll()
-        hangup.register(self.connection, select.POLLHUP)
+        hangup.register(self._connection, select.POLLHUP)
         with self._server.changed:
             while not self._server.changed.wait_for(is_over, CHECK_CLIENT_S):
                 if hangup.poll(0):
                     raise ConnectionResetError
-
-    def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
-        """Refuse a malformed request, or one whose method has no handler here."""
-        self.close_connection = True  # Its body is unread.
-        if code == 501:
-            self._refuse(403, "this socket is read-only (x-gary.docker_socket: cluster)")
-        else:
-            self._refuse(code, "invalid HTTP request")
-        # If the socket closed now, a client that is still sending would report a broken pipe instead of the refusal.
-        self.connection.shutdown(socket.SHUT_WR)
-        left = DISCARDED_BYTES_MAX
-        while left > 0 and (discarded := self.connection.recv(1 << 16)):
-            left -= len(discarded)
 
     def _refuse(self, status: int, message: str) -> None:
         if status != 404:
@@ -169,14 +178,10 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _send(self, status: int, body: bytes, content_type: str = "application/json") -> None:
         self._send_head(status, {"Content-Type": content_type, "Content-Length": str(len(body))})
-        if self.command != "HEAD":
-            self.wfile.write(body)
+        if self._method != "HEAD":
+            self._connection.sendall(body)
 
     def _send_head(self, status: int, headers: dict[str, str]) -> None:
-        self.send_response_only(status)
-        for name, value in {"Api-Version": API_VERSION, "Ostype": "linux", **headers}.items():
-            self.send_header(name, value)
-        self.end_headers()
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Log nothing, so that a client cannot fill the memory. The counters show refusals."""
+        headers = {"Api-Version": API_VERSION, "Ostype": "linux", **headers}
+        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        self._connection.sendall(f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n{lines}\r\n".encode())

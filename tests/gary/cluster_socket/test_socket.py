@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import http.client
+import io
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -25,6 +27,7 @@ from gary import child_processes
 from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
 from gary.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
 from gary.cluster_socket.http_server import CONNECTIONS_MAX
+from gary.cluster_socket.request_heads import HEADERS_MAX, LINE_BYTES_MAX, read_head
 from gary.cluster_socket.supervisor import ClusterSocketServers
 from gary.core.deployments.networks.routing import Routing, decode_routing, encode_routing
 from simulations.releases.archive import read
@@ -174,6 +177,30 @@ def test_writes_and_other_reads_are_refused_and_counted(host):
 def test_a_client_can_finish_sending_a_write_and_then_read_the_refusal(host):
     host.serve(listing())
     assert b"read-only" in host.send("/containers/create", "POST", bytes(900_000)).getresponse().read()
+
+
+def test_a_connection_serves_requests_until_one_is_the_last_or_is_invalid(host):
+    host.serve(listing())
+    ping = b"GET /_ping HTTP/1.1\r\n"
+    statuses = {
+        b"GET /_ping HTTP/1.0\n": b"200",
+        ping + b"Connection: Close\r\n": b"200",
+        ping + b"Content-Length: 23\r\n": b"200",
+        ping + b"Transfer-Encoding: chunked\r\n": b"200",
+        b"PRI * HTTP/2.0\r\n": b"400",
+        b"GET /" + b"a" * LINE_BYTES_MAX: b"414",
+        ping + b"a: b\r\n" * (HEADERS_MAX + 1): b"431",
+    }
+    for request, status in statuses.items():
+        client = host.connect()
+        client.sendall(b"\r\n".join((ping + b"Content-Length: 0\r\n", request, ping, b"")))
+        assert re.findall(rb"HTTP/1.1 (\d+)", client.makefile("rb", 0).read()) == [b"200", status]
+
+
+@given(st.lists(st.sampled_from([b"GET / HTTP/1.1", b"\r\n", b"\n", b":", b" "]) | st.binary(max_size=4)))
+def test_any_bytes_give_a_request_or_a_refusal(parts):
+    with contextlib.suppress(Refusal, EOFError):
+        assert read_head(io.BytesIO(b"".join(parts)).readline).target
 
 
 def test_connections_over_the_limit_are_closed_and_counted(host):
