@@ -31,6 +31,7 @@ from typing import Any, ClassVar, Final
 
 from gary.memory_protection import unprotected
 from gary.pinned_code import BOOTSTRAP, PinnedCode
+from gary.python_subprocess import SMALL_CODE
 from gary.syscalls import memfd_create
 
 _log = logging.getLogger(__name__)
@@ -60,7 +61,8 @@ async def start_module(
         code.write(await asyncio.to_thread(lambda: PinnedCode.current().serialize()))
         code.seek(0)
         wrapper = wrapper if is_protected else (*unprotected(), *wrapper)
-        command = [*wrapper, _PYTHON, "-P", "-S", "-c", BOOTSTRAP, str(code.fileno()), module, *map(str, arguments)]
+        python = _PYTHON, *SMALL_CODE, "-P", "-S"
+        command = [*wrapper, *python, "-c", BOOTSTRAP, str(code.fileno()), module, *map(str, arguments)]
         return await asyncio.create_subprocess_exec(*command, pass_fds=[code.fileno(), *pass_fds], **options)
 
 

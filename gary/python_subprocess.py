@@ -5,6 +5,9 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+SMALL_CODE = ("-X", "no_debug_ranges")
+"""Python's option to save memory by keeping no column numbers. Tracebacks still name the lines."""
+
 
 def module_command(module: str, *arguments: str) -> list[str]:
     """Return the command line that runs ``module`` from the same Gary installation as this process.
@@ -13,4 +16,4 @@ def module_command(module: str, *arguments: str) -> list[str]:
     prevents that. It is omitted only if this process itself imported Gary from the working directory, as in a checkout.
     """
     is_found_here = not sys.flags.safe_path and Path(sys.path[0]).resolve() == Path(__file__).resolve().parents[1]
-    return [sys.executable, *([] if is_found_here else ["-P"]), "-m", module, *arguments]
+    return [sys.executable, *SMALL_CODE, *([] if is_found_here else ["-P"]), "-m", module, *arguments]

@@ -18,6 +18,7 @@ from typing import Final
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 _IN_ATTRIB: Final = 0x4
+_M_ARENA_MAX: Final = -8
 _MFD_CLOEXEC: Final = 1
 _CLONE_FILES: Final = 0x400
 _RENAME_EXCHANGE: Final = 2
@@ -70,6 +71,12 @@ def malloc_trim() -> None:
     """Return the C heap's free pages to the kernel. Only glibc has this call; musl does it on ``free``."""
     if hasattr(_LIBC, "malloc_trim"):
         _LIBC.malloc_trim(ctypes.c_size_t(0))
+
+
+def share_one_heap() -> None:
+    """Keep glibc from giving each new thread its own heap, of which ``malloc_trim`` returns only a part."""
+    if hasattr(_LIBC, "mallopt"):
+        _LIBC.mallopt(_M_ARENA_MAX, 1)
 
 
 def fallocate(descriptor: int, offset: int, size_bytes: int) -> None:

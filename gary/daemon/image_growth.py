@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import threading
 import time
 from typing import Final
 
@@ -24,25 +25,24 @@ _log = logging.getLogger("gary")
 
 
 async def follow_space(stores: Stores) -> None:
-    """Run until cancelled."""
-    changed_at, failing = -math.inf, set[ImageDisk]()
+    """Run until cancelled. The checks have their own thread, so that they do not wake the agent's loop."""
+    is_over = threading.Event()
+    threading.Thread(target=_check_until, args=(is_over, stores), name="image-growth", daemon=True).start()
+    try:
+        await asyncio.Event().wait()
+    finally:
+        is_over.set()
 
-    def check(images: list[ImageDisk]) -> bool:
-        has_changed = False
-        for image in images:
+
+def _check_until(is_over: threading.Event, stores: Stores) -> None:
+    changed_at, failing = -math.inf, set[ImageDisk]()
+    while not is_over.wait(EVERY_S / 5 if time.monotonic() < changed_at + BUSY_S else EVERY_S):
+        for image in (each for each in stores.images() if each.is_live):
             try:
-                has_changed |= image.follow_space()
+                if image.follow_space():
+                    changed_at = time.monotonic()
                 failing.discard(image)
             except OSError as error:
                 if image not in failing:
                     _log.warning("cannot resize the disk image in %s: %s", image.directory, paths.describe(error))
                 failing.add(image)
-        return has_changed
-
-    while True:
-        await asyncio.sleep(EVERY_S / 5 if time.monotonic() < changed_at + BUSY_S else EVERY_S)
-        images = [each for each in stores.images() if each.is_live]
-        if not images:
-            continue
-        if await asyncio.to_thread(check, images):
-            changed_at = time.monotonic()

@@ -19,6 +19,7 @@ from gary.config import decode
 from gary.daemon.log_format import print_startup_error
 from gary.errors import ConfigError
 from gary.pinned_code import PinnedCode
+from gary.syscalls import share_one_heap
 
 
 def main() -> int:
@@ -29,6 +30,7 @@ def main() -> int:
         print_startup_error(str(error), "do not run this module directly; start the agent with 'gary agent'")
         return 2
     PinnedCode.pin()
+    share_one_heap()
     load()
     from gary.daemon.daemon import run
 

@@ -94,11 +94,14 @@ class SnapshotHost:
 
         A host that cannot receive snapshots creates no store. It still opens those that it has, which need no sandbox.
         """
+        await self._prepare(store)
+        return await asyncio.to_thread(self._stores.open, store)
+
+    async def _prepare(self, store: Store) -> None:
         if not self._can_receive and not await asyncio.to_thread(self._stores.has, store):
             await self._check_receiving()
         if not self._resizing:
             self._resizing = [asyncio.create_task(run(self._stores)) for run in (keep_small, follow_space)]
-        return await asyncio.to_thread(self._stores.open, store)
 
     def find(self, store: Store) -> StoreDirectory:
         """Return where a store is or would be, without creating or mounting it. Raises ``DataError``."""
@@ -193,10 +196,10 @@ class SnapshotHost:
         )
 
     async def _change(self, store: Store, change: Callable[[StoreDirectory], None]) -> StoreContents:
-        directory = await self.open(store)
+        await self._prepare(store)
 
         def change_and_list() -> StoreContents:
-            change(directory)
+            change(directory := self._stores.open(store))
             return directory.contents()
 
         return await asyncio.to_thread(change_and_list)
@@ -249,16 +252,19 @@ class SnapshotHost:
     async def _begin_pull(self, directory: StoreDirectory, request: PullSnapshot) -> _Pull | None:
         """Prepare the store, or return None if it has the snapshot."""
         await self._check_receiving()
-        integrity = await asyncio.to_thread(lambda: directory.integrity)
-        await self._drop_all(request.store, in_image=integrity.is_image_damaged)
-        await asyncio.to_thread(self._stores.replace_damaged_image, request.store)
-        if await asyncio.to_thread(
-            lambda: directory.has(request.name) and request.name not in directory.integrity.damaged
-        ):
-            return None
-        if request.parent:
-            await asyncio.to_thread(directory.existing, request.parent)
-        return await asyncio.to_thread(_Pull, directory, request)
+        if self._interrupted:
+            integrity = await asyncio.to_thread(lambda: directory.integrity)
+            await self._drop_all(request.store, in_image=integrity.is_image_damaged)
+
+        def prepare() -> _Pull | None:
+            self._stores.replace_damaged_image(request.store)
+            if directory.has(request.name) and request.name not in directory.integrity.damaged:
+                return None
+            if request.parent:
+                directory.existing(request.parent)
+            return _Pull(directory, request)
+
+        return await asyncio.to_thread(prepare)
 
     async def _drop_all(self, store: Store, *, in_image: bool = False) -> None:
         """Give up the interrupted pull of ``store``, or all of those that keep its image mounted."""

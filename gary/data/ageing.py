@@ -52,6 +52,10 @@ class Rewrites:
         self._subvolume = subvolume
         self._extents = _most_wasteful(subvolume)
 
+    @property
+    def is_done(self) -> bool:
+        return not self._extents
+
     def step(self, budget_bytes: int) -> int:
         """Rewrite about ``budget_bytes``, within ``STEP_S``. Return how much that was. Services may write meanwhile."""
         if self._extents and has_direct_writer(self._subvolume.stat().st_dev):

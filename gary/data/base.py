@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+DATA = "data"
+"""The entry of a stage that has the copy of a mount."""
+
 
 class DataKind(StrEnum):
     VOLUME = "volume"

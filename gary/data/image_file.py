@@ -12,10 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from gary.data import btrfs, paths
+from gary.data import btrfs
 from gary.data.image_sizes import Sizes
 from gary.data.snapshots import MIB
 from gary.data.withheld_space import WithheldSpace
+from gary.filesystem import exists
 from gary.syscalls import fallocate
 
 _LOOP_SET_CAPACITY: Final = 0x4C07
@@ -46,9 +47,9 @@ class ImageFile:
     def limits(self) -> Sizes:
         """Return the largest sizes that fit. Only the services' own data may take the last tenth of the host's disk."""
         host, own_bytes = shutil.disk_usage(self._path.parent), 0
-        if (status := paths.status(self._path)) is not None:  # ZFS allocates only what is written, and compresses it.
+        if exists(self._path):  # ZFS allocates only what is written, and compresses it.
             inside = shutil.disk_usage(self._root)
-            own_bytes = max(status.st_blocks * 512, min(inside.total - inside.free, self.reserved_bytes))
+            own_bytes = max(self._path.stat().st_blocks * 512, min(inside.total - inside.free, self.reserved_bytes))
         floors = max(self._host_free_bytes, host.total // 10), self._host_free_bytes
         return Sizes(*(own_bytes + max(0, host.free - floor - MIB) for floor in floors))
 

@@ -6,8 +6,8 @@ import json
 import logging
 from pathlib import Path
 
+from gary.data.paths import write_durably
 from gary.data.snapshots import Integrity
-from gary.data.staging import write_durably
 from gary.untrusted_json import parse_json
 
 _log = logging.getLogger("gary")

@@ -21,9 +21,9 @@ from posixpath import basename
 from typing import Final
 
 from gary.data import paths
-from gary.data.base import DataKind, DataMount
+from gary.data.base import DATA, DataKind, DataMount
 from gary.data.errors import DataError
-from gary.data.staging import DATA, Stage, short_hash, write_durably
+from gary.data.staging import Stage, short_hash
 from gary.spec.host_data import is_within
 
 _ORIGIN: Final = "origin.json"
@@ -120,7 +120,7 @@ class LiveData:
     def add(self, origin: Origin) -> Entry:
         """Create an entry without data, or record a new origin for the existing one."""
         entry = self.entry(origin)
-        write_durably(entry.directory / _ORIGIN, json.dumps(asdict(origin)))
+        paths.write_durably(entry.directory / _ORIGIN, json.dumps(asdict(origin)))
         return entry
 
     def merge_nested(self) -> None:
@@ -143,7 +143,7 @@ class LiveData:
         return "" if paths.status(path) is None else _read(path).decode(errors="replace")
 
     def begin_export(self, id: str) -> None:
-        write_durably(self.directory / _EXPORT, id)
+        paths.write_durably(self.directory / _EXPORT, id)
 
     def end_export(self) -> None:
         (self.directory / _EXPORT).unlink()

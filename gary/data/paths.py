@@ -127,6 +127,19 @@ def rename(old: Path, new: Path) -> None:
         os.fsync(source)
 
 
+def write_durably(path: Path, text: str) -> None:
+    make_directory(path.parent, 0o700)
+    temporary = path.with_suffix(".new")
+    try:
+        with temporary.open("w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+        rename(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
 def flush(path: Path) -> None:
     """Flush the entries of a directory."""
     with directory(path) as descriptor:

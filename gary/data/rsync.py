@@ -16,8 +16,8 @@ from contextlib import closing
 from enum import StrEnum
 from typing import Final
 
+from gary.data.base import DATA
 from gary.data.sandbox import Bind, Sandbox, error_text, kill, run_program
-from gary.data.staging import DATA
 
 PARTIAL_STATUSES: Final = (23, 24)
 """The exit statuses for files that could not be read or that vanished, while all others were copied."""

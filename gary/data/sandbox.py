@@ -11,7 +11,6 @@ bubblewrap keeps the privileges and the profile of the agent.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 import signal
@@ -21,11 +20,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from gary.data.errors import DataError
 from gary.memory_protection import unprotected
 from gary.printable import printable
+
+if TYPE_CHECKING:
+    import asyncio
 
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
@@ -102,6 +104,8 @@ class Sandbox:
 
         If the caller is cancelled, the program has ended before this returns.
         """
+        import asyncio  # The transfer worker uses only ``command``, and saves the memory.
+
         pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
         command = await asyncio.to_thread(self.command, *arguments)
         process = await asyncio.create_subprocess_exec(

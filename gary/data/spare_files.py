@@ -12,7 +12,6 @@ import os
 from pathlib import Path
 from typing import Final
 
-from gary.data import paths
 from gary.syscalls import fallocate
 
 _COUNT: Final = 8
@@ -23,7 +22,8 @@ _FICLONE: Final = 0x40049409
 def refill(directory: Path) -> None:
     for spare in _paths(directory):
         if not _is_ready(spare):
-            with spare.open("wb") as file:
+            spare.unlink(missing_ok=True)
+            with spare.open("xb") as file:
                 fallocate(file.fileno(), 0, _SIZE_BYTES)
 
 
@@ -43,4 +43,7 @@ def _paths(directory: Path) -> list[Path]:
 
 
 def _is_ready(spare: Path) -> bool:
-    return (status := paths.status(spare)) is not None and status.st_size == _SIZE_BYTES
+    try:
+        return spare.lstat().st_size == _SIZE_BYTES
+    except FileNotFoundError:
+        return False

@@ -22,11 +22,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from gary.data import paths
-from gary.data.base import DataKind, DataMount
+from gary.data.base import DATA, DataKind, DataMount
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind, Sandbox
 
-DATA = "data"
 _COMPLETE = "complete"
 
 
@@ -144,7 +143,7 @@ class CopyRecords:
         return any(copy is not None and copy.deployment == deployment for copy in map(self.get, self.ids()))
 
     def put(self, copy: Copy) -> None:
-        write_durably(self._copies / short_hash(copy.id), json.dumps(asdict(copy), default=str))
+        paths.write_durably(self._copies / short_hash(copy.id), json.dumps(asdict(copy), default=str))
 
     def drop(self, id: str) -> None:
         (self._copies / short_hash(id)).unlink(missing_ok=True)
@@ -168,7 +167,7 @@ class CopyRecords:
         return id if found is not None and inode == str(found.st_ino) else None
 
     def place(self, copy: Copy, stage: Stage, inode: int) -> None:
-        write_durably(self._placed_path(copy, stage), f"{inode} {copy.id}")
+        paths.write_durably(self._placed_path(copy, stage), f"{inode} {copy.id}")
 
     def forget(self, copy: Copy, stage: Stage) -> None:
         """Drop the record of a destination that was removed. Other data there could get the same inode number."""
@@ -201,16 +200,3 @@ def _read_copy(path: Path) -> Copy | None:
         return None
     except (ValueError, LookupError, TypeError) as error:
         raise DataError(f"the record {path} is damaged; remove it, and the .gary-copy directories it names") from error
-
-
-def write_durably(path: Path, text: str) -> None:
-    paths.make_directory(path.parent, 0o700)
-    temporary = path.with_suffix(".new")
-    try:
-        with temporary.open("w") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        paths.rename(temporary, path)
-    finally:
-        temporary.unlink(missing_ok=True)

@@ -264,7 +264,9 @@ class StoreDirectory:
 
     def rewrite_aged_data(self) -> None:
         """Rewrite at most as much as the services changed in the last round. See ``gary.data.ageing``."""
-        if (rounds := self._rounds) is None or not rounds.changed_bytes or not self.disk.grow():
+        if (rounds := self._rounds) is None or not rounds.changed_bytes:
+            return
+        if (rounds.rewrites is not None and rounds.rewrites.is_done) or not self.disk.grow():
             return
         try:
             rounds.rewrites = rounds.rewrites or Rewrites(self.live)
@@ -385,7 +387,7 @@ class StoreDirectory:
 
     def _names(self) -> list[str]:
         try:
-            return sorted(path.name for path in self.snapshots.iterdir() if _NAME.fullmatch(path.name))
+            return sorted(entry.name for entry in os.scandir(self.snapshots) if _NAME.fullmatch(entry.name))
         except FileNotFoundError:
             return []
 

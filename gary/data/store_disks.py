@@ -34,6 +34,8 @@ IMAGE: Final = "image.btrfs"
 DAMAGED: Final = ".damaged"
 """The suffix of an image that was set aside."""
 _FREEING_S_MAX: Final = 10.0
+_SPARE_BYTES: Final = 8192 * MIB
+"""While a host has this much free beyond an image's tail, the writes of its other programs do not concern the image."""
 _MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-n", str(mmap.PAGESIZE))
 _MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
 _FLUSH_ON_COMMIT: Final = "flushoncommit"
@@ -166,6 +168,8 @@ class StoreDisk:
 
     def _available_bytes(self) -> int:
         """Return the free space, less the promised data that has not arrived yet."""
+        if not self._promised_bytes:
+            return free_bytes(self.root)
         arrived_bytes = max(0, used_bytes(self.root) - self._used_bytes_then)
         return free_bytes(self.root) - max(0, self._promised_bytes - arrived_bytes)
 
@@ -249,6 +253,8 @@ class ImageDisk(StoreDisk):
         return max(0, self._asked_bytes() - self._file.reserved_bytes)
 
     def _asked_bytes(self) -> int:
+        if not any(self.sizes.copy().values()):
+            return 0
         sizes = {path: self.sizes.get(path, 0) for path in self._live_stores()}
         if not any(sizes.values()):
             return 0
@@ -297,7 +303,9 @@ class ImageDisk(StoreDisk):
         with self.lock:
             if not self.is_live or self.is_read_only:
                 return False
-            space = free_bytes(self.directory) // (32 * MIB), btrfs.device(self.root).unallocated_bytes
+            device = btrfs.device(self.root)
+            ample_bytes = device.size_bytes - self._file.reserved_bytes + self._host_free_bytes + _SPARE_BYTES
+            space = min(free_bytes(self.directory), ample_bytes) // (32 * MIB), device.unallocated_bytes
             if has_changed := space != self._space or self._is_overcommitted:
                 self.grow()
             self._space = space

@@ -13,7 +13,7 @@ from gary.config import AgentConfig
 from gary.data import btrfs, paths, sandbox
 from gary.data.errors import DataError
 from gary.data.snapshots import ListedStore, Store
-from gary.data.staging import short_hash, write_durably
+from gary.data.staging import short_hash
 from gary.data.store_directory import StoreDirectory
 from gary.data.store_disks import DAMAGED, IMAGE, ImageDisk, StoreDisk
 from gary.filesystem import exists
@@ -40,7 +40,7 @@ class Stores:
         with directory.disk.lock:
             paths.make_directory(directory.disk.directory, 0o700)
             if not exists(record := self._record(store)):
-                write_durably(record, json.dumps(asdict(store)))
+                paths.write_durably(record, json.dumps(asdict(store)))
             if not directory.disk.exists():  # Damage does not outlast the image.
                 for each in directory.disk.directory.glob("*.json"):
                     directory.disk.integrity.remove(each.stem)
@@ -104,7 +104,7 @@ class Stores:
                 )
             # A retry gets the same ID, and so leaves no record without an image.
             aside = replace(store, group=short_hash(str((disk.directory / IMAGE).stat().st_ino)))
-            write_durably(self._record(aside), json.dumps(asdict(aside)))
+            paths.write_durably(self._record(aside), json.dumps(asdict(aside)))
             disk.set_aside(self._record(aside).with_suffix(DAMAGED))
             self.open(store)
 

@@ -10,6 +10,7 @@ top-level keys, each with a default that keeps the earlier behaviour. An older v
 read (``unread``), and ``needed_format`` returns the format that a node needs to read all of them.
 """
 
+from gary.image_pins import Origin, Pin, Variant
 from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.changes import Action, Change, changes, scaled
 from gary.spec.codec import (
@@ -57,7 +58,6 @@ from gary.spec.model import (
     Update,
 )
 from gary.spec.networks import needs_network, shared_network
-from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.replication import Replicate
 from gary.spec.restarts import restarted, with_restarts_of
 from gary.spec.schedules import TimeZone

@@ -7,6 +7,7 @@ from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from gary.image_pins import Pin
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint
@@ -27,7 +28,6 @@ from gary.spec.model import (
     SpecError,
     Ulimit,
 )
-from gary.spec.pins import Pin
 from gary.spec.replication_faults import replica_count_faults
 from gary.spec.restarts import is_restart
 from gary.spec.schedules import TimeZone

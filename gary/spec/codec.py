@@ -14,6 +14,7 @@ from typing import Any
 
 import msgpack
 
+from gary.image_pins import Pin
 from gary.spec import external, limits
 from gary.spec.backups import BackupPart
 from gary.spec.fingerprints import NOT_IN_CONTAINER, edition, fingerprint
@@ -24,7 +25,6 @@ from gary.spec.model import (
     SpecError,
 )
 from gary.spec.networks import network_faults
-from gary.spec.pins import Pin
 from gary.spec.plain_form import canonical_bytes, pack, plain_spec, plain_value, unpacked
 from gary.spec.replication_defaults import defaults_of
 from gary.spec.replication_faults import replication_faults

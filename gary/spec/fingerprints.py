@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
+from gary.image_pins import UNPINNED
 from gary.spec.files import Payload
 from gary.spec.model import (
     Service,
 )
-from gary.spec.pins import UNPINNED
 from gary.spec.plain_form import canonical_bytes, plain_service, unpacked
 from gary.spec.schema.application import read_service
 

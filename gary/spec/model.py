@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from gary.image_pins import Pin
 from gary.spec.backups import Backup, BackupMethod, Restore
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
-from gary.spec.pins import Pin
 from gary.spec.replication import Replicate
 from gary.spec.schedules import UTC_ZONE, TimeZone
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgpack
 
+from gary.image_pins import Origin, Pin, Variant
 from gary.spec import external, limits
 from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.files import File, FileKind, Payload
@@ -36,7 +37,6 @@ from gary.spec.model import (
     Unread,
     Update,
 )
-from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.replication import Replicate
 from gary.spec.schedules import UTC_ZONE, TimeZone
 

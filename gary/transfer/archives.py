@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, Protocol, cast
 
-from gary.spec.pins import Origin, Pin, Variant
+from gary.image_pins import Origin, Pin, Variant
 from gary.transfer.image_identity import digest_in, is_same_platform, platform_of, source_of, volumes_in
 from gary.untrusted_json import parse_json_object
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
-    from gary.spec import Pin  # Importing it would slow down the start of ``gary exec`` by a quarter.
+    from gary.image_pins import Pin
 
 CONTAINER_KEY = "container"
 """What a client names as the content when it presents a ticket for a container."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from gary.engine.client import EngineApi, EngineError, Response, engine_errors, error_message
-from gary.spec.pins import Pin
+from gary.image_pins import Pin
 from gary.transfer import archives, image_identity
 from gary.transfer.base import Image
 

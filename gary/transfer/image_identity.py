@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.spec.pins import Origin, Pin, Variant
+from gary.image_pins import Origin, Pin, Variant
 from gary.transfer.base import Image
 
 OWN_PREFIX: Final = "gary.local/"

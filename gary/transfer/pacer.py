@@ -40,7 +40,7 @@ class _Transfer:
         self._step_began = now = _read(sock)
         path = Path(now.round_trip_s, now.base_s, transfers)
         self._window = first_window(path)
-        self._limit = _UNLIMITED
+        self._limit: int | None = None  # The socket may still have that of an earlier transfer.
         self.adjust(now, path)
 
     def adjust(self, now: _Reading, path: Path) -> None:

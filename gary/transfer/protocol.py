@@ -153,12 +153,17 @@ def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float, **fea
             raise PeerFailed(
                 f"the TLS certificate on port {ticket.port} does not match the fingerprint in the transfer ticket"
             )
-        connection.send_message(ticket=ticket.secret, content=key, **features)
-        connection.receive_message()
+        present(connection, ticket, key, **features)
     except BaseException:
         connection.close()
         raise
     return connection
+
+
+def present(connection: Connection, ticket: Ticket, key: str, **features: int) -> None:
+    """Present a ticket to a server whose certificate has been checked, and wait until it accepts."""
+    connection.send_message(ticket=ticket.secret, content=key, **features)
+    connection.receive_message()
 
 
 @contextmanager

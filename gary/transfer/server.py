@@ -166,13 +166,17 @@ class Server:
             except OSError:
                 time.sleep(0.05)  # The listener was closed, or the process is out of file descriptors.
                 continue
-            with self._lock:
-                if len(self._unauthenticated) >= UNAUTHENTICATED_MAX:
-                    oldest = next(iter(self._unauthenticated))
-                    del self._unauthenticated[oldest]
-                    _shut_down(oldest)
-                self._unauthenticated[sock] = time.monotonic()
+            self._await_ticket(sock)
             threading.Thread(target=self._serve, args=(sock, context), daemon=True).start()
+
+    def _await_ticket(self, sock: socket.socket) -> None:
+        with self._lock:
+            self._sessions.pop(sock, None)
+            if len(self._unauthenticated) >= UNAUTHENTICATED_MAX:
+                oldest = next(iter(self._unauthenticated))
+                del self._unauthenticated[oldest]
+                _shut_down(oldest)
+            self._unauthenticated[sock] = time.monotonic()
 
     def _serve(self, sock: socket.socket, context: ssl.SSLContext) -> None:
         try:
@@ -186,7 +190,8 @@ class Server:
             # TLS uses a duplicate socket, so that other threads can shut down the connection without touching TLS
             # state.
             with sock.dup() as copy, context.wrap_socket(copy, server_side=True) as secured:
-                self._run_session(sock, Connection(secured))
+                while self._run_session(sock, Connection(secured)):
+                    self._await_ticket(sock)
         except OSError:
             self._downloads.partials.count("connections_refused")
         finally:
@@ -195,7 +200,8 @@ class Server:
                 self._sessions.pop(sock, None)
                 sock.close()
 
-    def _run_session(self, sock: socket.socket, connection: Connection) -> None:
+    def _run_session(self, sock: socket.socket, connection: Connection) -> bool:
+        """Serve one ticket, and return whether the client may present another one."""
         try:
             message = connection.receive_message()
             grant = self._authenticate(sock, str(message.get("ticket")), str(message.get("content")))
@@ -204,7 +210,7 @@ class Server:
                 grant.container.serve(connection)
             else:
                 with self._pacer.pacing(sock):
-                    self._transfer(connection, grant, message)
+                    return self._transfer(connection, grant, message)
         except FAILURES as error:
             with suppress(PeerFailed, OSError):  # The client may have disconnected already.
                 connection.socket.settimeout(CLOSE_TIMEOUT_S)
@@ -213,13 +219,13 @@ class Server:
                 deadline = time.monotonic() + CLOSE_TIMEOUT_S
                 while time.monotonic() < deadline and connection.socket.recv(CHUNK_BYTES):
                     pass
+        return False
 
-    def _transfer(self, connection: Connection, grant: _Grant, request: Message) -> None:
+    def _transfer(self, connection: Connection, grant: _Grant, request: Message) -> bool:
         if isinstance(grant.request.data, SnapshotOffer):
-            snapshot_streams.send(
+            return snapshot_streams.send(
                 connection, self._streams, grant.request.data, request, self._downloads.partials.count
             )
-            return
         if isinstance(grant.request.data, DataOffer):
             self._copies.serve(connection, grant.request.data)
         content = grant.contents[str(request.get("content"))]
@@ -228,6 +234,7 @@ class Server:
             session.receive_upload()
         else:
             session.serve_download()
+        return False
 
     def _authenticate(self, sock: socket.socket, secret: str, key: str) -> _Grant:
         with self._lock:

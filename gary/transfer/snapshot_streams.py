@@ -5,6 +5,8 @@ succeeded. The functions raise ``TransferFailed``, ``DataError`` or ``OSError``.
 
 A client that has a part of the stream names its size and checksum. The server answers ``resumes``, makes the stream
 again and leaves that part out. A server before Gary 0.16 sends everything, and the client leaves the part out.
+
+If the client's request has ``reuses``, the ``end`` of a small stream has it too, and the server awaits another ticket.
 """
 
 from __future__ import annotations
@@ -24,13 +26,16 @@ from gary.data import paths, send_stream
 from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, kill
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import ConnectionLost, DiskFull, Interrupted, TransferFailed
+from gary.transfer.idle_connections import IdleConnections
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
-from gary.transfer.protocol import Connection, Message, dial, number
+from gary.transfer.protocol import Connection, Message, number
 from gary.transfer.shared_stream import Prefix, after
 from gary.transfer.snapshot_programs import Program, Streams
 
 SILENCE_S_MAX = 5.0
 _SEND_TIMEOUT_S: Final = 120.0
+_REUSE_BYTES_MAX: Final = 2**18
+"""After a larger stream, the kernel's measurements of the connection would mislead the pacing of the next one."""
 _SPACE_CHECK_S: Final = 0.02
 _DISK_FULL: Final = "cannot receive the snapshot: the disk is full"
 _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /snapshots "/snapshots/$0"'
@@ -39,28 +44,33 @@ _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /sna
 Count = Callable[[str, int], None]
 
 
-def send(connection: Connection, streams: Streams, offer: SnapshotOffer, request: Message, count: Count) -> None:
-    """Send the snapshot to a client whose first message was ``request``."""
+def send(connection: Connection, streams: Streams, offer: SnapshotOffer, request: Message, count: Count) -> bool:
+    """Send the snapshot to a client whose first message was ``request``. Return whether another request may follow."""
     connection.socket.settimeout(_SEND_TIMEOUT_S)
     received = Prefix(*(number(request, name) for name in Prefix._fields if name in request))
     if received.size_bytes:
         connection.send_message(wait=True, resumes=True)
     # A whole snapshot leaves out its holes in every version.
     has_holes = offer.parent is not None and request.get("send_stream_2") is True and send_stream.can_send_version_2()
+    sent_bytes = 0
     with closing(streams.of(offer, has_holes=has_holes)) as stream:
         for chunk in after(received, stream):
             if chunk:
                 connection.send(chunk)
+                sent_bytes += len(chunk)
                 count("snapshot_sent_bytes", len(chunk))
             else:
                 connection.send_message(wait=True)
-    connection.send_message(end=True)
+    reuses = request.get("reuses") is True and sent_bytes <= _REUSE_BYTES_MAX
+    connection.send_message(end=True, reuses=reuses)
+    return reuses
 
 
 class Receivers:
     """Receives snapshots, and keeps the programs of an interrupted stream until it continues or is dropped."""
 
     def __init__(self, count: Count) -> None:
+        self.connections = IdleConnections()
         self._count = count
         self._interrupted: dict[Path, _Receiver] = {}
 
@@ -76,7 +86,7 @@ class Receivers:
         with ExitStack() as stack:
             stack.enter_context(closing(receiver))
             try:
-                receiver.pull(request, self._count)
+                receiver.pull(request, self.connections, self._count)
             except ConnectionLost as error:
                 if receiver.received.size_bytes:
                     self._interrupted[request.directory] = receiver
@@ -107,21 +117,22 @@ class _Receiver:
             stack.enter_context(_limiting_space(request, self._program))
             self.close = stack.pop_all().close
 
-    def pull(self, request: ReceiveSnapshot, count: Count) -> None:
+    def pull(self, request: ReceiveSnapshot, connections: IdleConnections, count: Count) -> None:
         source, stream = request.source, self._program.process.stdin
         assert stream is not None
         features = {"send_stream_2": send_stream.can_receive_version_2(), **self.received._asdict()}
-        with (
-            closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX, **features)) as connection,
-            suppress(BrokenPipeError),  # The program's status has the reason.
-        ):
-            first = connection.receive_message()
-            chunks = _received_chunks(connection, first, count)
-            for chunk in chunks if "resumes" in first else after(self.received, chunks):
+        with ExitStack() as stack, suppress(BrokenPipeError):  # The program's status has the reason.
+            connection = stack.enter_context(closing(connections.begin(source, request.key, SILENCE_S_MAX, **features)))
+            response = _Response(connection)
+            chunks = response.chunks(count)
+            for chunk in chunks if "resumes" in response.message else after(self.received, chunks):
                 rest = memoryview(chunk)
                 while rest:
                     rest = rest[os.write(stream.fileno(), rest) :]
                 self.received = self.received.extended(chunk)
+            if response.message.get("reuses") is True:
+                stack.pop_all()
+                connections.keep(source, connection)
         stream.close()
         if os.strerror(errno.ENOSPC) in (failure := self._program.failure()):  # A fast stream outruns the space check.
             raise DiskFull(_DISK_FULL)
@@ -129,13 +140,20 @@ class _Receiver:
             raise TransferFailed(f"cannot receive the snapshot: {failure}")
 
 
-def _received_chunks(connection: Connection, message: Message, count: Count) -> Iterator[memoryview]:
-    while "end" not in message:
-        if "wait" not in message:
-            chunk = connection.data(message)
-            count("snapshot_received_bytes", len(chunk))
-            yield memoryview(chunk)
-        message = connection.receive_message()
+class _Response:
+    """What the server sends for one request. ``message`` is the latest one."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.message = connection.receive_message()
+        self._connection = connection
+
+    def chunks(self, count: Count) -> Iterator[memoryview]:
+        while "end" not in self.message:
+            if "wait" not in self.message:
+                chunk = self._connection.data(self.message)
+                count("snapshot_received_bytes", len(chunk))
+                yield memoryview(chunk)
+            self.message = self._connection.receive_message()
 
 
 @contextmanager

@@ -6,6 +6,7 @@ used.
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import resource
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from gary.engine.image_sync import sync_images
+from gary.syscalls import malloc_trim, share_one_heap
 from gary.transfer.base import Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.data_copies import DataCopies
@@ -114,6 +116,7 @@ class TransferWorker:
         while True:
             time.sleep(TICK_S)
             self._server.expire(time.monotonic())
+            self._receivers.connections.expire(time.monotonic())
             self._report(0)
 
     def _stay(self, duration_s: float) -> None:
@@ -173,12 +176,16 @@ class TransferWorker:
 
 def main() -> NoReturn:
     """Handle the agent's requests until it closes standard input, then exit without waiting for other threads."""
+    share_one_heap()
     os.umask(0o077)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the agent, which then stops this process.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # Each stream to a container needs three.
     try:
         worker = TransferWorker(_read())
+        gc.collect()
+        gc.freeze()
+        malloc_trim()
         threading.Thread(target=worker.tick, daemon=True).start()
         try:
             while True:

@@ -142,7 +142,9 @@ _MOVES_AFTER: Final = {
             (_PLACEMENT, name): ("gary.core.host.resources", name) for name in ("AvailableResources", "Requirement")
         },
     ),
-    "0.16.0": Moves(modules={"gary.other_containers": "gary.runtime.other_containers"}),
+    "0.16.0": Moves(
+        modules={"gary.other_containers": "gary.runtime.other_containers", "gary.spec.pins": "gary.image_pins"}
+    ),
 }
 
 

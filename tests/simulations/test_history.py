@@ -11,9 +11,9 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.generations import history
 from gary.core.deployments.generations.history import HISTORY_MAX, PLACEHOLDERS_KEPT
+from gary.image_pins import Origin, Pin, Variant
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
-from gary.spec.pins import Origin, Pin, Variant
 from tests.simulations.replicated import database, live_data
 from tests.simulations.support import app, cluster_of, first_of
 from tests.simulations.test_replication import with_copies

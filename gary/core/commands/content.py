@@ -18,7 +18,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.tasks import Future, wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
-from gary.spec.pins import Origin
+from gary.image_pins import Origin
 from gary.transfer.base import Image
 
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
 from typing import Any, Final
 
+from gary.image_pins import Pin, Variant
 from gary.roles import Role
 from gary.spec import model
 from gary.spec.files import File, Payload
-from gary.spec.pins import Pin, Variant
 from gary.spec.replication import Replicate
 from gary.spec.schedules import TimeZone
 

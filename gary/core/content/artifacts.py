@@ -15,8 +15,8 @@ from gary.core.deployments.scheduling.assignment import is_dispensable, resilien
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.capabilities import Capabilities
 from gary.identity import NodeId, rendezvous, service_of
+from gary.image_pins import Origin, Pin, Variant
 from gary.spec import Service, Spec
-from gary.spec.pins import Origin, Pin, Variant
 from gary.transfer.base import Blob, Content, Image
 
 CANDIDATES_MIN = 8

@@ -21,8 +21,8 @@ from gary.core.deployments.data.initial_contents import enclosing_mounts, seedab
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.identity import NodeId, Slot, service_of
+from gary.image_pins import Origin
 from gary.spec import Mount, PullPolicy, RuntimeName, Service
-from gary.spec.pins import Origin
 from gary.transfer.base import Content, Image
 
 LOOK_S = 50.0

@@ -18,8 +18,8 @@ from gary.core.content.source_search import NO_SOURCE, Search
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent
 from gary.identity import NodeId
+from gary.image_pins import Origin
 from gary.reasons import waiting_for
-from gary.spec.pins import Origin
 from gary.transfer.base import Content, Image, Source
 from gossip.backoff import Backoff
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
@@ -18,6 +19,7 @@ from gary.data.store_directory import DATA
 from gary.transfer import snapshot_streams
 from gary.transfer.base import Interruption, Source
 from gary.transfer.ipc import Admit, SnapshotOffer
+from gary.transfer.protocol import READ_TIMEOUT_S
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, shell
 from tests.gary.data.stores import STORE, StoreHost
 from tests.gary.data.test_copying import prepared, until
@@ -87,6 +89,24 @@ async def test_a_snapshot_continues_after_resets_and_a_restart_of_its_source(
     total = await holder.pull(home, "1", parent)
     assert holder.content.counters["snapshot_received_bytes"] - before == total - second
     assert described(holder.directory.snapshot("1") / DATA) == expected
+
+
+async def test_a_connection_that_has_ended_between_two_snapshots_is_replaced(
+    home: StoreHost, holder: StoreHost, tmp_path: Path
+) -> None:
+    await with_snapshot(home, 1)
+    await home.take("2")
+    tls, worker = workers.credentials(), workers.Host(tmp_path / "worker")
+    try:
+        for name in "12":
+            key = f"{STORE.deployment}/{STORE.group}/{name}/"
+            offer = SnapshotOffer(key, home.directory.snapshot(name), None)
+            ticket = worker.server.admit(Admit(STORE.deployment, (), False, tls.certificate, tls.key, data=offer))
+            await holder.ask(replace(await home.offer(name), source=Source("home", "127.0.0.1", ticket)))
+            worker.server.expire(time.monotonic() + READ_TIMEOUT_S + 1)
+    finally:
+        worker.server.revoke(STORE.deployment, "")
+    assert await holder.names() == ["1", "2"]
 
 
 async def test_a_snapshot_continues_from_a_source_that_sends_it_whole_again(

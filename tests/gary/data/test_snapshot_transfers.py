@@ -96,6 +96,28 @@ async def test_a_small_round_takes_three_commits_on_the_home_and_four_on_a_holde
     assert (third.directory.snapshot("5") / DATA / "log").read_text() == (data / "log").read_text()
 
 
+def client_addresses(pull: PullSnapshot) -> list[str]:
+    command = ["ss", "-Htn", "state", "established", "dport", str(pull.source.ticket.port)]
+    return [line.split()[2] for line in subprocess.check_output(command, text=True).splitlines()]
+
+
+async def test_small_snapshots_share_a_connection_and_each_needs_its_ticket(home: StoreHost, holder: StoreHost) -> None:
+    data = await home.create_live()
+    for name in "123":
+        await home.take(name)
+    await holder.ask(first := await home.offer("1"))
+    (kept,) = client_addresses(first)
+    await holder.pull(home, "2", "1")
+    assert client_addresses(first) == [kept]
+    assert "does not grant access" in await holder.refusal(replace(first, name="3"))
+    await holder.pull(home, "3", "2")
+
+    shell(data, "head -c 1M /dev/urandom > file")
+    await home.take("4")
+    await holder.pull(home, "4", "3")
+    assert client_addresses(first) == []
+
+
 async def test_a_snapshot_is_not_sent_directly_while_a_backup_reads_it(home: StoreHost, holder: StoreHost) -> None:
     data = await home.create_live()
     await home.take("1")

@@ -1,4 +1,7 @@
-"""Pinned images: the exact image that a tag resolved to at deploy time. All replicas run it, even if the tag moves."""
+"""Pinned images: the exact image that a tag resolved to at deploy time. All replicas run it, even if the tag moves.
+
+The transfer worker needs these types, and saves 2 MB by not importing ``gary.spec``.
+"""
 
 from __future__ import annotations
 
