@@ -52,6 +52,7 @@ class RoundTrips:
     def __init__(self, probe_timeout_s: float) -> None:
         self._probe_timeout_s = probe_timeout_s
         self._paths: dict[str, _Path] = {}
+        self._typical_s: float | None = None
         self.slow: set[str] = set()
         """The members that are expected to answer late, whatever their samples say."""
         self.are_all_slow = False
@@ -80,10 +81,12 @@ class RoundTrips:
         del path.samples_s[:-_SAMPLES]
         median_s = sorted(path.samples_s)[(len(path.samples_s) - 1) // 2]
         path.estimate = RoundTrip(median_s, min(path.lowest_s, path.lowest_before_s))
+        self._typical_s = None
 
     def forget(self, node: str) -> None:
         """Drop the samples of ``node``."""
         self._paths.pop(node, None)
+        self._typical_s = None
         self.slow.discard(node)
 
     def to(self, node: str) -> RoundTrip | None:
@@ -98,9 +101,15 @@ class RoundTrips:
         """
         estimate = self.to(node)
         if estimate is None:
-            others_s = sorted(path.estimate.lowest_s for path in self._paths.values() if path.estimate is not None)
-            needed_s = _LOWEST_MARGIN * others_s[len(others_s) // 2] if others_s else 0.0
+            needed_s = _LOWEST_MARGIN * self._typical_lowest_s()
         else:
             needed_s = max(_LOWEST_MARGIN * estimate.lowest_s, _SMOOTHED_MARGIN * estimate.smoothed_s)
         least = _SLOW_STRETCH if self.are_all_slow or node in self.slow else 1.0
         return min(_STRETCH_MAX, max(least, needed_s / self._probe_timeout_s))
+
+    def _typical_lowest_s(self) -> float:
+        """The result is kept until the next sample, because each report about a suspect needs it."""
+        if self._typical_s is None:
+            lowest_s = sorted(path.estimate.lowest_s for path in self._paths.values() if path.estimate is not None)
+            self._typical_s = lowest_s[len(lowest_s) // 2] if lowest_s else 0.0
+        return self._typical_s

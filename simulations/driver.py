@@ -535,7 +535,7 @@ class Driver:
                 self._send_join_request(host, life, number, question)
             case InstallCredentials(credentials):
                 host.credentials = credentials
-                self._network.changed()
+                self._network.trust_changed()
                 self._answer(host, life, RENEW_S, number, None)
             case Dial(address):
                 reason = self._network.connect_error(host.address, address)

@@ -101,6 +101,8 @@ class _Path:
     """Cached state for one direction between two addresses, valid while the network still has this ``version``."""
 
     version: int
+    accepted_version: int
+    """The version of the certificates and expulsions with which these endpoints last accepted each other."""
     link: Link
     is_plain: bool
     is_cut: bool
@@ -118,7 +120,7 @@ class _Path:
     """The lanes whose connection was given up or is being replaced."""
 
     def __init__(self, link: Link) -> None:
-        self.version = -1
+        self.version = self.accepted_version = -1
         self.link = link
         self.is_plain = True
         self.is_cut = False
@@ -187,7 +189,7 @@ class Network:
         self._shut: set[str] = set()
         self._impairments: dict[int, Impairment] = {}
         self._impaired = 0
-        self._version = 0
+        self._version = self._trust_version = 0
         self.on_change: Callable[[], None] = lambda: None
         self._sources: dict[str, _Source] = {}
 
@@ -204,9 +206,14 @@ class Network:
         self.changed()
 
     def changed(self) -> None:
-        """Invalidate the cached connectivity between hosts, for example after a node's certificates have changed."""
+        """Invalidate the cached connectivity between hosts."""
         self._version += 1
         self.on_change()
+
+    def trust_changed(self) -> None:
+        """Check all connections again, because a node has new certificates or has expelled another."""
+        self._trust_version += 1
+        self.changed()
 
     @property
     def is_cut(self) -> bool:
@@ -241,7 +248,7 @@ class Network:
     def expel(self, address: str, node: str) -> None:
         """Make the agent at ``address`` reject all traffic to and from the expelled ``node``."""
         self._expelled.add((address, node))
-        self.changed()
+        self.trust_changed()
 
     # Faults
 
@@ -472,15 +479,19 @@ class Network:
 
     def _refresh_path(self, path: _Path, source: str, to: str) -> None:
         path.version = self._version
-        if path.origin is not self._endpoints.get(source):
+        origin, target = self._endpoints.get(source), self._endpoints.get(to)
+        if path.origin is not origin:
             path.backlogs.clear()
-        path.origin, path.target = self._endpoints.get(source), self._endpoints.get(to)
+        if path.origin is not origin or path.target is not target:
+            path.origin, path.target, path.accepted_version = origin, target, -1
         path.is_cut = self.blocks(source, to) or to in self._silent
         path.refusal = None
         path.link = self.link_between(source, to)
         path.is_plain = path.link.is_plain
-        if not path.is_cut:
-            path.refusal = self._refusal(source, path.origin, to, path.origin.node if path.origin else "")
+        if not path.is_cut and path.accepted_version != self._trust_version:
+            path.refusal = self._refusal(source, origin, to, origin.node if origin else "")
+            if path.refusal is None:
+                path.accepted_version = self._trust_version
 
     def link_between(self, source: str, to: str) -> Link:
         link = self._link if self._between is None else self._between(source, to)

@@ -54,6 +54,8 @@ GLANCE_S = 0.1
 BACKUP_S = 60.0
 """The interval between backups of each simulated disk."""
 SAMPLES = 300
+OFTEN_SAMPLED_HOSTS_MAX = 500
+"""A sample visits every host, so a larger cluster is sampled at most once per second."""
 FORMING_TIMEOUT_S = 120.0
 REST_S = 20.0
 LATE_WORK_S = 60.0
@@ -221,7 +223,8 @@ class Run:
         observer = self._observer
         assert observer is not None
         # Agents send once per second, so long runs sample whole seconds to get comparable traffic in each sample.
-        sample_s = 0.5 if self.scenario.for_s <= 0.5 * SAMPLES else math.ceil(self.scenario.for_s / SAMPLES)
+        is_small = self.scenario.for_s <= 0.5 * SAMPLES and self.scenario.nodes <= OFTEN_SAMPLED_HOSTS_MAX
+        sample_s = 0.5 if is_small else math.ceil(self.scenario.for_s / SAMPLES)
         until = min(self.cluster.clock.now + seconds, self.result.formed_s + self._until_s)
         sampled = self.cluster.clock.now
         while self.cluster.clock.now < until:

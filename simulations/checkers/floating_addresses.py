@@ -25,7 +25,7 @@ class AddressHolders(Checker):
             state = next(iter(states.values()))
             spec, claiming = state.spec, {hold.node for hold in state.holds if hold.state is HoldState.CLAIMING}
             claiming |= {hold.node for hold in state.holds if hold.state is HoldState.HELD and hold.problem}
-            if unfinished := [host for host in active_hosts(cluster) if host.node in claiming]:
+            if claiming and (unfinished := [host for host in active_hosts(cluster) if host.node in claiming]):
                 yield f"the claim command has not finished on {_names(unfinished)}"
             for service in () if spec is None else spec.services:
                 for address in service.floating_addresses if service.replicas or service.mode is Mode.GLOBAL else ():
