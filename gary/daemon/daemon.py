@@ -14,7 +14,7 @@ import os
 import random
 import signal
 import time
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, aclosing
 from dataclasses import replace
@@ -211,7 +211,9 @@ class Daemon:
             runtimes=self._runtimes,
             connections=HostConnections(self._issuer, self._make_transport, self._transport, self._content),
             resources=HostResources(self._node, self._config.state_dir, self._runtimes),
-            networks=HostNetworks(self._config.state_dir, self._runtimes, self._network, self._config.network_mtu),
+            networks=HostNetworks(
+                self._config.state_dir, self._runtimes, self._network, self._config.network_mtu, self._peer_addresses
+            ),
             sockets=self._sockets,
             content=self._content,
             files=self._files,
@@ -370,6 +372,10 @@ class Daemon:
             await runtime.close()
         self._disk.shutdown()
         self._storage.close()
+
+    def _peer_addresses(self) -> Iterable[IPv4Network]:
+        assert self._agent is not None
+        return self._agent.here.networks.peer_addresses()
 
     def _runtime_location(self, name: str) -> str:
         return self._config.docker_host if name == "docker" else str(self._config.state_dir / name)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,8 +23,8 @@ from gary.core.io.io_requests import (
 from gary.daemon.io_failures import fails_with
 from gary.daemon.peer_addresses import Endpoints
 from gary.daemon.route_mtus import route_limit, with_route_limits
-from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, ProbingNetwork, Taken, Wanted
-from gary.runtime.base import ContainerRuntime, NetworkRuntime
+from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, PrivateNetwork, ProbingNetwork, Taken, Wanted
+from gary.runtime.base import Attachment, ContainerRuntime, NetworkPreparer, NetworkRuntime
 from gary.runtime.errors import RuntimeFailure
 
 if TYPE_CHECKING:
@@ -30,12 +32,15 @@ if TYPE_CHECKING:
 
 CLEANUP_WAIT_S = 0.5
 """How long a change to the networks waits for the engines to remove unused ones."""
+PREPARED_MAX = 4
+"""More new networks at once are created as their containers start, so that the first one does not wait for all."""
 
+_log = logging.getLogger("gary")
 _handler = fails_with(NetworkFailed, RuntimeFailure)
 
 
 class HostNetworks:
-    """``network`` is None on a host without private networks."""
+    """``network`` is None on a host without private networks. No network may contain one of ``peer_addresses()``."""
 
     def __init__(
         self,
@@ -43,21 +48,29 @@ class HostNetworks:
         runtimes: Mapping[str, ContainerRuntime],
         network: HostNetwork | None,
         network_mtu: int = NetworkSettings(b"").mtu,
+        peer_addresses: Callable[[], Iterable[IPv4Network]] = tuple,
     ) -> None:
         self._state_dir = state_dir
         self._runtimes = runtimes
         self._network = network
         self._network_mtu = network_mtu
+        self._peer_addresses = peer_addresses
+        self._routes: Sequence[Taken] | None = None
         self._endpoints = Endpoints()
         self._fences: Fences | None = None
         self._cleaned_for: Wanted | None = None
         """The last applied network configuration, unless the engines still have networks to remove for it."""
         self._cleanup: asyncio.Task[list[str]] | None = None
+        self._preparers = [runtime for runtime in runtimes.values() if isinstance(runtime, NetworkPreparer)]
+        self._in_use: set[tuple[str, str]] = set()
+        """The ID and IP range of each network that had containers in the last configuration."""
+        self._preparing: set[asyncio.Task[None]] = set()
 
     @_handler
     async def apply(self, request: ApplyNetwork) -> TakenPorts | None:
         assert self._network is not None
         wanted = request.wanted
+        self._prepare_new_networks(wanted)
         await self._endpoints.refresh(wanted.peers)
         failures = []
         taken: tuple[tuple[str, int], ...] = ()
@@ -98,13 +111,16 @@ class HostNetworks:
     @_handler
     async def list_routes(self, request: ListRoutes) -> Sequence[Taken]:
         assert self._network is not None
-        return await self._network.taken()
+        self._routes = await self._network.taken()
+        return self._routes
 
     @_handler
     async def change_fences(self, request: ChangeFences) -> tuple[str, ...]:
         return await self._fences_for(request.requests).answer(request.requests)
 
     def close(self) -> None:
+        for task in self._preparing:
+            task.cancel()
         if self._fences is not None:
             self._fences.close()
 
@@ -116,6 +132,32 @@ class HostNetworks:
 
             self._fences = Fences(self._state_dir)
         return self._fences
+
+    def _prepare_new_networks(self, wanted: Wanted) -> None:
+        """Let the engines create networks while the router is set up. A first container waits for both."""
+        in_use = {(each.id, each.addresses): each for each in wanted.networks if each.clients and each.subnets}
+        new = [network for key, network in in_use.items() if key not in self._in_use]
+        self._in_use = set(in_use)
+        for network in filter(self._is_range_free, new) if len(new) <= PREPARED_MAX else ():
+            task = asyncio.create_task(self._prepare(network))
+            self._preparing.add(task)
+            task.add_done_callback(self._preparing.discard)
+
+    def _is_range_free(self, network: PrivateNetwork) -> bool:
+        """Whether a bridge would hide no route and no peer. In a range that is not free, only the core can decide."""
+        if self._routes is None:
+            return False
+        occupied = (*(route.addresses for route in self._routes), *self._peer_addresses())
+        return not any(map(IPv4Network(network.addresses).overlaps, occupied))
+
+    async def _prepare(self, network: PrivateNetwork) -> None:
+        subnet, address = network.subnets[0], network.clients[0].address
+        first = Attachment(network.id, network.addresses, subnet, address, "", self._network_mtu, network.is_internal)
+        try:
+            for runtime in self._preparers:
+                await runtime.prepare_network(first)
+        except RuntimeFailure as error:
+            _log.debug("cannot create network %s yet; retrying when its container starts: %s", network.id, error)
 
     async def _remove_unused_networks(self, wanted: Wanted) -> list[str]:
         """Remove the engines' networks that ``wanted`` lacks, and return the error messages.

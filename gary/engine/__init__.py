@@ -1,7 +1,18 @@
 """A blocking client for the API of Docker and Podman, with ``exec``. It needs only the standard library."""
 
+import os
 from pathlib import Path
 from typing import Final
 
 SYSTEM_CONTAINERD: Final = Path("/var/lib/containerd")
 """Where the images are if Docker uses the system's containerd."""
+
+
+def socket_identity(url: str) -> str:
+    """Return a string that is equal for two URLs only if they lead to the same Unix socket, or "" for none."""
+    path = Path(url.removeprefix("unix://"))
+    try:
+        found = path.stat() if url.startswith("unix://") and os.access(path, os.W_OK) else None
+    except OSError:  # The engine has just removed it.
+        return ""
+    return "" if found is None else f"{found.st_dev}:{found.st_ino}:{found.st_mtime_ns}"

@@ -280,7 +280,7 @@ class Capacity:
     ``cpus`` counts logical CPUs. ``architecture`` is a name such as ``x86_64`` or ``aarch64``. The engine reports
     ``os`` (such as ``linux``), ``labels`` and ``runtimes`` (such as ``runc``). The last two are sorted, and each is
     empty if unknown. ``is_remote`` means that the engine is known to have no access to the agent's files.
-    ``ignores_networks``: its containers join no private network.
+    ``ignores_networks``: its containers join no private network. ``socket``: the ``socket_identity`` of a local Docker.
     """
 
     cpus: float
@@ -292,6 +292,7 @@ class Capacity:
     runtimes: tuple[str, ...] = ()
     is_remote: bool = False
     ignores_networks: bool = False
+    socket: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -444,6 +445,14 @@ class NetworkRuntime(Protocol):
 
         Raises ``EngineUnavailable``.
         """
+
+
+@runtime_checkable
+class NetworkPreparer(Protocol):
+    """Optional interface for a ``NetworkRuntime`` that can create a network while the host's router is being set up."""
+
+    async def prepare_network(self, attachment: Attachment) -> None:
+        """Create the network as ``start`` would, which may be called meanwhile. Raises ``EngineUnavailable``."""
 
 
 @runtime_checkable

@@ -27,6 +27,8 @@ from gary.runtime.volume_links import target_of
 
 NAME: Final = "docker"
 CONNECT_S_MAX: Final = 5.0
+START_S_MAX: Final = 120.0
+"""Timeout for creating or starting a container. With a busy disk or slow DNS, either can take a minute."""
 LINE_BYTES_MAX: Final = 1 << 20
 """Maximum length of a line in an event or progress stream. A real engine never sends a longer one."""
 _NO_CONNECTION: Final = 900

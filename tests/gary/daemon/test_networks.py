@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
+from ipaddress import IPv4Network
 from pathlib import Path
 from unittest.mock import Mock
 
-from gary.core.io.io_requests import ApplyNetwork, IoFailure, WatchPaths
-from gary.daemon.networks import HostNetworks
+import pytest
+
+from gary.core.io.io_requests import ApplyNetwork, IoFailure, ListRoutes, WatchPaths
+from gary.daemon.networks import PREPARED_MAX, HostNetworks
 from gary.daemon.peer_addresses import Endpoints
-from gary.network.base import HostNetwork, Peer, Wanted
+from gary.network.base import Client, HostNetwork, Peer, Taken, Wanted
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.network.testing import SHOP, network, part
 from gary.runtime.docker import DockerRuntime
@@ -71,3 +75,27 @@ async def test_a_hung_engine_does_not_hold_up_changes_to_the_network(tmp_path: P
 async def test_a_driver_without_probes_is_not_asked_for_them(tmp_path: Path) -> None:
     handler = HostNetworks(tmp_path, {}, Mock(HostNetwork))
     assert await handler.watch_paths(WatchPaths(None)) is None
+
+
+@pytest.mark.parametrize(
+    ("count", "conflict", "prepared"), [(1, "", 1), (PREPARED_MAX + 1, "", 0), (1, "route", 0), (1, "peer", 0)]
+)
+async def test_a_few_new_networks_in_free_ranges_are_created_once_without_waiting_for_the_engine(
+    tmp_path: Path, count: int, conflict: str, prepared: int
+) -> None:
+    async def hang(attachment: object) -> None:
+        await asyncio.Event().wait()
+
+    engine, empty = Mock(DockerRuntime), replace(network(SHOP, 1), clients=())
+    engine.prepare_network.side_effect = hang
+    used = [replace(empty, id=f"{number:08x}", clients=(Client("10.130.16.18"),)) for number in range(count)]
+    backend, inside = Mock(HostNetwork), IPv4Network(empty.subnets[0])
+    backend.taken.return_value = [Taken(inside)] if conflict == "route" else []
+    handler = HostNetworks(tmp_path, {"docker": engine}, backend, 1300, lambda: [inside] if conflict == "peer" else [])
+    await handler.list_routes(ListRoutes())
+    for _ in range(2):
+        assert await handler.apply(ApplyNetwork(Wanted((empty, *used)))) is None
+        await asyncio.sleep(0)
+    handler.close()
+    asked = [(call.args[0].network, call.args[0].mtu) for call in engine.prepare_network.await_args_list]
+    assert asked == [(used[0].id, 1300)] * prepared

@@ -63,6 +63,7 @@ class BusyEngine:
         self.removing = 0
         self.refusal = ""
         self.networks: list[Any] = []
+        self.network_listings = 0
         self.is_creating, self.may_create = asyncio.Event(), asyncio.Event()
         self.may_create.set()
         self._second = 0
@@ -92,6 +93,7 @@ class BusyEngine:
             case "GET", "info":
                 body = {"SystemTime": self._now()}
             case "GET", "networks":
+                self.network_listings += 1
                 body = self.networks
             case "POST", "networks", "create":
                 self.networks.append(await request.json())
@@ -145,6 +147,13 @@ async def test_a_slow_removal_is_waited_for(tmp_path: Path) -> None:
         engine.removing = 10
         successor = replace(REQUEST, labels=replace(REQUEST.labels, generation="2", fingerprint="b"))
         assert (await runtime.create(successor)).state is ContainerState.CREATED
+
+
+async def test_concurrent_users_of_a_new_network_share_the_requests_for_it(tmp_path: Path) -> None:
+    engine = BusyEngine()
+    async with engine.runtime(tmp_path) as runtime:
+        await asyncio.gather(runtime.prepare_network(PLACE), runtime.prepare_network(replace(PLACE, address="")))
+        assert (len(engine.networks), engine.network_listings) == (1, 1)
 
 
 async def test_an_unwanted_network_stays_only_while_its_container_is_being_created(tmp_path: Path) -> None:
