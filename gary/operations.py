@@ -339,6 +339,12 @@ RESOLVE = Operation(
     *_RESOLVE,
     traits=_STREAMS | _MAY_BE_NEW | _NO_EVENT,
 )
+INSPECT_IMAGES = Operation(
+    "inspect_images",
+    {_SOCKET: "images.member_engines:inspect_images"},
+    "POST /v1/images/inspect",
+    Field("names", strings),
+)
 _IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
 ASK_ENGINE = Operation("ask_engine", {_MEMBER: "images.member_engines:answer"}, "", *_IMAGE)
 _IMAGE_ID = (Field("repository", text(512)), Field("id", text(128)))

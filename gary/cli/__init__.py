@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 
-OBJECTS_PER_COLLECTION = 100_000
+OBJECTS_PER_COLLECTION = 200_000
 """The garbage collector runs after this many new objects. Imports create fewer, and nearly all of them stay in use."""
 
 

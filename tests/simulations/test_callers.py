@@ -38,7 +38,7 @@ _NODES = """
 PERMITTED = {
     "socket": f"""
         {_ADMIN} {_CLUSTER_ADMIN} {_NO_KEY} doctor finish invitations invite join leave remove_volume revoke upgrade
-        volumes export_ca import_ca
+        volumes export_ca import_ca inspect_images
     """,
     "key socket": _NO_KEY,
     "operator": f"{_ADMIN} {_SIGNED}",
@@ -80,6 +80,7 @@ AFTER_0_14 = {
     "grant_cluster",
     "grant_role",
     "identify_image",
+    "inspect_images",
     "lock_repository_creation",
     "plan_expulsion",
     "search_project",

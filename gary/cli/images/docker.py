@@ -12,7 +12,6 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from typing import IO, TYPE_CHECKING, Any, Final
 
@@ -110,6 +109,8 @@ class Docker:
             return []
 
     def _look_at_all(self, names: Collection[str]) -> dict[str, Pin | None]:
+        from concurrent.futures import ThreadPoolExecutor  # Imported late, because it loads ``logging``.
+
         with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
             if (images := self._inspect_through_api(names)) is None:
                 return dict(zip(names, pool.map(self.look, names), strict=True))
@@ -177,6 +178,14 @@ class Docker:
     def is_known_as(self, variant: Variant, id: str) -> bool:
         """Whether ``id`` is the config digest or Docker's image ID of ``variant``, an image that ``look`` found."""
         return f"sha256:{id.removeprefix('sha256:')}" in (variant.id, self._engine_ids[variant.id])
+
+    def require(self, name: str, variant: Variant) -> None:
+        """Make sure that ``look`` has found ``variant``, which may be known only from the agent."""
+        if variant.id not in self._engine_ids:
+            self.look(name)
+        if variant.id not in self._engine_ids:
+            message = f"cannot upload {name}: the image has changed during the deploy"
+            raise CommandError(ErrorCode.CONFLICT, message, "run the command again")
 
     def saved(self, variant: Variant) -> contextlib.AbstractContextManager[IO[bytes]]:
         """Open the ``docker save`` stream of an image that ``look`` found, even if its tag has moved since.

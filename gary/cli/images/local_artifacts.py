@@ -13,6 +13,7 @@ from gary.cli.client import Client, brief_status
 from gary.cli.images import build_plans
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import read_credentials
+from gary.cli.images.shared_engine import images_from_agent
 from gary.cli.images.upload import send
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.terminal import print_stderr, progress_message
@@ -48,7 +49,9 @@ def prepare_artifacts(
     unused = {service.image for service in spec.services} - {service.image for service in by_tag}
     application = replace(application, builds=tuple(each for each in application.builds if each.image not in unused))
     certain = {planned.image for planned in build_plans.due(application, names, asked=build)}
-    local_images = docker.local_images(sorted(names - certain))
+    sought = sorted(names - certain)
+    if (local_images := images_from_agent(agent, spec.name, sought)) is None:
+        local_images = docker.local_images(sought)
     due = build_plans.due(application, local_images, asked=build)
     if build is False:
         _check_built_before(application, local_images, agent)

@@ -10,9 +10,9 @@ import json
 import os
 import subprocess
 from collections.abc import Collection, Mapping
-from pathlib import Path
 from typing import Any, Final
 
+from gary.cli.images.early_connection import docker_config_file
 from gary.cli.terminal import print_stderr
 from gary.text_files import read_text
 from gary.transfer.base import RegistryCredentials
@@ -29,7 +29,7 @@ def read_credentials(images: Collection[str]) -> dict[str, RegistryCredentials]:
 
     Unreadable credentials cause only a warning, because the image may be public.
     """
-    file = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")  # noqa: PTH111
+    file = docker_config_file()
     if not os.access(file, os.F_OK):
         return {}
     found = {}

@@ -34,6 +34,7 @@ def send(
     if isinstance(content, Image):
         name, label = content.name, f"{content.name} for {content.platform}"
         variant = variant_of(content)
+        docker.require(name, variant)
         total_bytes, opened = variant.size_bytes, docker.saved(variant)
     else:
         name, file = artifacts.open(content.digest)

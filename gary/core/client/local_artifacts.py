@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from gary.errors import CommandError, ErrorCode
@@ -131,6 +131,19 @@ def content_out(content: Content) -> dict[str, Any]:
     if isinstance(content, Blob):
         return asdict(content)
     return {"name": content.name, "pin": pin_to_json(content.pin), "platform": content.platform}
+
+
+def inspected_out(pin: Pin | None) -> dict[str, Any]:
+    """Convert what an engine has under an image name to JSON. Unlike a spec, that includes the image's volumes."""
+    if pin is None:
+        return {"pin": None}
+    return {"pin": pin_to_json(pin), "volumes": None if pin.volumes is None else list(pin.volumes)}
+
+
+def inspected_in(item: Mapping[str, Any]) -> Pin | None:
+    """Parse the result of ``inspected_out``. Raises ``SpecError``."""
+    volumes = None if item.get("volumes") is None else list_of(_WORD)(item["volumes"], "volumes")
+    return None if item.get("pin") is None else replace(pin_from_json(item["pin"]), volumes=volumes)
 
 
 def kept_in(value: object) -> KeptImages:

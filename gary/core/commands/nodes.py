@@ -18,7 +18,9 @@ from gossip import Member
 async def version(here: CommandedNode, command: Command) -> Json:
     settings = here.settings
     node = {"node": here.node, "name": settings.name, "cluster": here.swim.cluster.hex()}
-    own = {} if command.asker else {"settled": here.upgrade.settled}
+    own: Json = {} if command.asker else {"settled": here.upgrade.settled}
+    if not command.asker and (engine := here.engines.main_engine()) and engine.socket:
+        own["engine_socket"] = engine.socket
     return {"version": settings.version, "protocol": PROTOCOL, **node, **own}
 
 

@@ -7,9 +7,9 @@ node, which must therefore become a member.
 from __future__ import annotations
 
 from gary import operations as ops
-from gary.core.client.local_artifacts import RunningImage
+from gary.core.client.local_artifacts import RunningImage, inspected_out
 from gary.core.commands.command import Command, Json
-from gary.core.commands.images.member_engines import pin_in, pin_out, rejecting_invalid_arguments
+from gary.core.commands.images.member_engines import pin_in, rejecting_invalid_arguments
 from gary.core.commands.images.tags import ImageRequest, ResolvedImage, missing_platform_notes
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import IdentifyImage
@@ -64,4 +64,4 @@ async def identify(here: CommandedNode, command: Command) -> Json:
     """
     with rejecting_invalid_arguments():
         id = _ID(command["id"], "id")
-    return pin_out(await here.tasks.io(IdentifyImage(command["repository"], id)))
+    return inspected_out(await here.tasks.io(IdentifyImage(command["repository"], id)))

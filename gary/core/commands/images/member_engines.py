@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from typing import Any
 
 from gary import operations as ops
+from gary.core.client.local_artifacts import inspected_in, inspected_out
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
@@ -21,8 +21,7 @@ from gary.core.messaging.rpc import TooManyRequests
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
-from gary.spec import Pin, RuntimeName, SpecError, limits, pin_from_json, pin_to_json
-from gary.spec.readers import list_of, text
+from gary.spec import Pin, RuntimeName, SpecError, pin_from_json, pin_to_json
 from gary.transfer.base import Image, RegistryCredentials
 
 LOOK_WAIT_S = 5.0
@@ -75,14 +74,17 @@ async def answer(here: CommandedNode, command: Command, deployment: Deployment) 
         question = _question_in(command, deployment.id)
     if isinstance(pin := await ask_engine(here, here.node, deployment.id, question), IoFailure):
         raise TaskFailed(pin.reason)
-    return pin_out(pin)
+    return inspected_out(pin)
 
 
-def pin_out(pin: Pin | None) -> Json:
-    """Return the reply that ``pin_in`` reads."""
-    if pin is None:
-        return {"pin": None}
-    return {"pin": pin_to_json(pin), "volumes": None if pin.volumes is None else list(pin.volumes)}
+async def inspect_images(here: CommandedNode, command: Command) -> Json:
+    """Describe images for a client that uses this node's engine too. The agent has cached the slow part of that."""
+    questions = {name: InspectImage(name) for name in command["names"]}
+    if any(_is_hidden(here, question) for question in questions.values()):
+        raise CommandError(ErrorCode.REFUSED, "cannot inspect the images: the host policy forbids it")
+    lookups = here.tasks.all_of({name: here.tasks.io(question) for name, question in questions.items()})
+    pins = await here.tasks.timeout(lookups, LOOK_WAIT_S)
+    return {"images": {name: inspected_out(pin) for name, pin in pins.items()}}
 
 
 @contextlib.contextmanager
@@ -122,7 +124,6 @@ def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
 def pin_in(item: Mapping[str, Any]) -> Answer:
     """Read the pin in a reply of another node."""
     try:
-        volumes = None if item.get("volumes") is None else list_of(text(limits.WORD_MAX))(item["volumes"], "volumes")
-        return None if item.get("pin") is None else replace(pin_from_json(item["pin"]), volumes=volumes)
+        return inspected_in(item)
     except SpecError as error:
         return IoFailure(f"invalid image information from another node: {error}")
