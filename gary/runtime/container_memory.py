@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from gary.runtime.host_memory import CGROUPS, PROC, memory_cgroup, used_bytes
+from gary.runtime.host_memory import CGROUPS, PROC, memory_cgroups, used_bytes
 from gary.runtime.linux_processes import parse_status
 
 VICTIM_SCORE: Final = 999
@@ -20,15 +20,12 @@ _EXITED = (FileNotFoundError, ProcessLookupError)
 
 def used_by_container(pids: Mapping[str, int], proc: Path = PROC, cgroups: Path = CGROUPS) -> dict[str, int]:
     """Return the bytes that each container uses without page cache: in its memory cgroup, or else in its processes."""
-    found, without_cgroup = {}, {}
+    found = {}
     for id, pid in pids.items():
-        with suppress(*_EXITED):
-            inner = memory_cgroup(proc / str(pid), cgroups)
-            own = next((each for each in (inner, *inner.parents) if id in each.name), None) if inner else None
-            if own is not None and (own / "memory.stat").exists():
-                found[id] = used_bytes(own)
-            else:
-                without_cgroup[id] = pid
+        with suppress(*_EXITED):  # Without a memory controller, the file is missing too.
+            if own := [each for each in memory_cgroups(f"{proc}/{pid}", cgroups) if id in each.rpartition("/")[2]]:
+                found[id] = used_bytes(own[0])
+    without_cgroup = {id: pid for id, pid in pids.items() if id not in found}
     return found | {id: sum(map(_process_bytes, tree)) for id, tree in _process_trees(without_cgroup, proc).items()}
 
 

@@ -6,6 +6,8 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from pathlib import Path
 
+from gary.runtime.kernel_files import read_kernel_file
+
 _LISTENING = "0A"
 _TABLES = ("tcp", "tcp6")
 
@@ -46,7 +48,7 @@ def is_in_container(pid: int, container_id: str, proc: Path = Path("/proc")) -> 
     belongs to an unrelated process. Engines name a container's cgroup after its id, so this checks the cgroup.
     """
     try:
-        return container_id.encode() in proc.joinpath(str(pid), "cgroup").read_bytes()
+        return container_id in read_kernel_file(f"{proc}/{pid}/cgroup")
     except OSError:
         return False
 

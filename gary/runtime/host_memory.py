@@ -9,9 +9,12 @@ All functions block, and raise ``OSError`` or ``ValueError`` if the kernel's fil
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import accumulate
 from pathlib import Path
+
+from gary.runtime.kernel_files import read_kernel_file
 
 AVAILABLE_SHARE_MIN = 0.03
 THRASHING_SHARE = 0.15
@@ -52,57 +55,61 @@ class MemoryPressure:
 
 def host_memory(proc: Path = PROC, cgroups: Path = CGROUPS) -> HostMemory:
     """Return the lower of the machine's memory and the limits above this process, with cgroup v1, v2 or neither."""
-    sizes_kb = _numbers(proc / "meminfo", "(?:MemTotal|MemAvailable|SwapFree):")
+    sizes_kb = _numbers(f"{proc}/meminfo", "(?:MemTotal|MemAvailable|SwapFree):")
     machine, available, swap = (1024 * size_kb for size_kb in sizes_kb.values())
     limits = [(limit, cgroup) for limit, cgroup in _limits_above(proc, cgroups) if limit <= machine]
     if not limits:
         return HostMemory(machine, available, None, swap)
     total, limiting = min(limits)
     available = min(available, *(limit - used_bytes(cgroup) for limit, cgroup in limits))
-    return HostMemory(total, max(0, available), limiting)
+    return HostMemory(total, max(0, available), Path(limiting))
 
 
 def memory_pressure(memory: HostMemory, proc: Path = PROC) -> MemoryPressure:
-    counters = _numbers(proc / "vmstat", r"oom_kill|allocstall\w*")
+    counters = _numbers(f"{proc}/vmstat", r"oom_kill|allocstall\w*")
     kills = counters.pop("oom_kill", 0)
     if memory.cgroup is None:
         reclaims = sum(counters.values())
     elif (failures := memory.cgroup / "memory.failcnt").exists():
         reclaims = int(failures.read_text())
     else:
-        reclaims = _numbers(memory.cgroup / "memory.events.local", "max").get("max", 0)
+        reclaims = _numbers(f"{memory.cgroup}/memory.events.local", "max").get("max", 0)
     return MemoryPressure(memory.available_bytes / memory.total_bytes, kills, reclaims)
 
 
-def memory_cgroup(process: Path, cgroups: Path = CGROUPS) -> Path | None:
-    """Return the directory of the cgroup of ``process``, such as ``/proc/1``; None if the kernel has no cgroups.
+def memory_cgroups(process: str, cgroups: Path = CGROUPS) -> list[str]:
+    """Return the directories of the cgroup of ``process``, such as ``/proc/1``, and of its parents, innermost first.
 
-    Without a memory controller, the directory has no ``memory.*`` files.
+    The list is empty if the kernel has no cgroups. Without a memory controller, there are no ``memory.*`` files.
     """
-    if not (process / "cgroup").exists():
-        return None
-    rows = (line.split(":", 2) for line in (process / "cgroup").read_text().splitlines())
-    paths = {controller: path for _, controllers, path in rows for controller in controllers.split(",")}
-    root, path = (cgroups / "memory", paths["memory"]) if "memory" in paths else (cgroups, paths.get("", "/"))
-    return root / path.lstrip("/")
+    try:
+        text = read_kernel_file(f"{process}/cgroup")
+    except FileNotFoundError:
+        return []
+    v1 = re.search(r"[:,]memory(?:,\w+)*:(/.*)", text)
+    found = v1 or re.search(r"^0::(/.*)", text, re.MULTILINE)
+    root, names = f"{cgroups}/memory" if v1 else str(cgroups), found[1].split("/") if found else []
+    return list(accumulate(filter(None, names), "{}/{}".format, initial=root))[::-1]
 
 
-def used_bytes(cgroup: Path) -> int:
+def used_bytes(cgroup: str) -> int:
     """Return the memory of ``cgroup`` and its descendants that the kernel cannot drop."""
-    stat = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
+    stat = _numbers(f"{cgroup}/memory.stat", f"(?:total_)?(?:{'|'.join(_NOT_CACHE)})")
     # In cgroup v1, only the names with the prefix include the descendants.
-    return sum(int(stat.get(f"total_{name}", stat.get(name, 0))) for name in _NOT_CACHE)
+    return sum(stat.get(f"total_{name}", stat.get(name, 0)) for name in _NOT_CACHE)
 
 
-def _limits_above(proc: Path, cgroups: Path) -> Iterator[tuple[int, Path]]:
-    own = memory_cgroup(proc / "self", cgroups)
-    above = [parent for parent in own.parents if parent.is_relative_to(cgroups)] if own else []
-    for cgroup in {*above, cgroups, cgroups / "memory"}:
-        for file in (cgroup / name for name in _LIMIT_FILES):
-            if file.exists() and (limit := file.read_text().strip()) != "max":
-                yield int(limit), cgroup
+def _limits_above(proc: Path, cgroups: Path) -> list[tuple[int, str]]:
+    limits = []
+    for cgroup in {*memory_cgroups(f"{proc}/self", cgroups)[1:], str(cgroups), f"{cgroups}/memory"}:
+        for name in _LIMIT_FILES:
+            with suppress(FileNotFoundError):
+                if (limit := read_kernel_file(f"{cgroup}/{name}").strip()) != "max":
+                    limits.append((int(limit), cgroup))
+    return limits
 
 
-def _numbers(file: Path, names: str) -> dict[str, int]:
+def _numbers(file: str, names: str) -> dict[str, int]:
     """Return the lines whose name matches ``names``, in the file's order."""
-    return {name: int(number) for name, number in re.findall(rf"^({names}) +(\d+)", file.read_text(), re.MULTILINE)}
+    text = "\n" + read_kernel_file(file)  # A search for a newline is much faster than one for ``^``.
+    return {name: int(number) for name, number in re.findall(rf"\n({names}) +(\d+)", text)}
