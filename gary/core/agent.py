@@ -228,7 +228,7 @@ class Agent:
             case "deadline":
                 here.clock.passed(alarm.token)
             case "observe":
-                here.observe()
+                here.observe(is_routine=True)
                 here.emit([SetAlarm(alarm, OBSERVE_S)])
                 here.losses.review()
                 here.trust.hold.review()

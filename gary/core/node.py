@@ -450,9 +450,9 @@ class Node:
 
     # Containers
 
-    def observe(self) -> None:
+    def observe(self, *, is_routine: bool = False) -> None:
         """Ask the container engines for a new list of this host's containers."""
-        self.emit([Observe(self.enrolment.nodes)])
+        self.emit([Observe(self.enrolment.nodes, is_routine)])
 
     # The cluster
 

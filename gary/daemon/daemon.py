@@ -509,9 +509,9 @@ class Daemon:
                         self._spawn(self._write())
                 case CreateContainer() | StartContainer() | StopContainer():
                     self._spawn(self._operate(effect))
-                case Observe(nodes):
+                case Observe(nodes, is_routine):
                     for engine in self._engines.values():
-                        engine.refresh(nodes)
+                        engine.refresh(nodes, is_routine=is_routine)
                 case Reply():
                     self._reply(effect)
                 case Notify(event):

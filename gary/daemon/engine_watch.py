@@ -6,12 +6,12 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from gary.daemon.exit_watch import ExitWatch
 from gary.daemon.listings import Listings
 from gary.identity import NodeId
-from gary.runtime.base import Capacity, ContainerRuntime, ProgramRuntime
+from gary.runtime.base import Capacity, Container, ContainerRuntime, ContainerState, ProgramRuntime
 from gary.runtime.errors import EngineUnavailable, RuntimeFailure
 from gary.runtime.other_writers import SharedRuntime
 
@@ -25,10 +25,19 @@ PROGRAMS_PAUSE_S = 3.0
 """The interval between checks of which container processes are still alive while their engine is down."""
 OBSERVE_PAUSE_S = 0.1
 OBSERVE_PAUSES_MAX = 20
+CONTAINERS_PER_SPOT_CHECK = 5
+"""For each this many containers, a spot check replaces one more routine listing, whose cost grows with their number."""
+SPOT_CHECKS_MAX = 9
 
 _log = logging.getLogger("gary")
 Input = Callable[["Agent", float], list["Effect"]]
 """A function that passes one input to the agent at the given time, and returns the effects."""
+
+
+@runtime_checkable
+class _SpotCheckedRuntime(ProgramRuntime, Protocol):
+    async def list_newest(self) -> None:
+        """Have the engine list one container, which fails or hangs as a full listing would."""
 
 
 class EngineWatch:
@@ -39,6 +48,8 @@ class EngineWatch:
         self._enqueue = enqueue
         self._nodes: tuple[NodeId, ...] = ()
         self._operations_running = 0
+        self._may_have_changed = True
+        """Whether there was an event, an operation or a request since the last listing began."""
         self._refresh_needed, self._others_due, self._engine_down = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._exits = ExitWatch(runtime, self._report_exits) if isinstance(runtime, ProgramRuntime) else None
 
@@ -55,8 +66,9 @@ class EngineWatch:
     def is_down(self) -> bool:
         return self._engine_down.is_set()
 
-    def refresh(self, nodes: tuple[NodeId, ...]) -> None:
+    def refresh(self, nodes: tuple[NodeId, ...], *, is_routine: bool = False) -> None:
         """List the containers of ``nodes`` soon, and after each later event."""
+        self._may_have_changed |= not is_routine or nodes != self._nodes
         self._nodes = nodes
         self._refresh_needed.set()
 
@@ -67,12 +79,13 @@ class EngineWatch:
             yield
         finally:
             self._operations_running -= 1
+            self._may_have_changed = True
 
     async def note_start(self) -> None:
         if self._exits is not None and not self._operations_running:
             await self._exits.check()
 
-    async def list_containers(self, capacity: Capacity | None) -> None:
+    async def list_containers(self, capacity: Capacity | None) -> Sequence[Container]:
         """Without ``capacity``, the agent keeps the last one. Raises ``RuntimeFailure``."""
         with self.listings.during() as corrected:
             found = [c for node in self._nodes for c in await self._runtime.containers(node)]
@@ -82,6 +95,7 @@ class EngineWatch:
         if self._exits is not None:
             await self._exits.listed(containers)
         self._others_due.set()
+        return containers
 
     async def _watch(self) -> None:
         while True:
@@ -111,7 +125,7 @@ class EngineWatch:
 
     async def _listen(self, changes: AsyncGenerator[None, None]) -> None:
         async for _ in changes:
-            self._refresh_needed.set()
+            self.refresh(self._nodes)
             self._others_due.set()
 
     async def _list_on_request(self, capacity: Capacity | None) -> None:
@@ -120,8 +134,24 @@ class EngineWatch:
                 self._exits.await_engine()
             await self._debounce()
             self._refresh_needed.clear()
-            await self.list_containers(capacity)
-            capacity = None
+            self._may_have_changed = False
+            containers, capacity = await self.list_containers(capacity), None
+            await self._refresh_needed.wait()
+            await self._spot_check_while_unchanged(containers)
+
+    async def _spot_check_while_unchanged(self, containers: Sequence[Container]) -> None:
+        """Answer routine requests by looking at the engine and the processes. Return when a listing is due."""
+        if self._exits is None or not isinstance(self._runtime, _SpotCheckedRuntime):
+            return
+        running = {container.id for container in containers if container.state is ContainerState.RUNNING}
+        for _ in range(min(SPOT_CHECKS_MAX, len(containers) // CONTAINERS_PER_SPOT_CHECK)):
+            if self._may_have_changed or running != set(await self._runtime.living()):
+                return
+            self._refresh_needed.clear()
+            self._exits.await_engine()
+            await self._runtime.list_newest()
+            await self._exits.listed(containers)
+            self._others_due.set()
             await self._refresh_needed.wait()
 
     async def _debounce(self) -> None:

@@ -26,6 +26,7 @@ from gary.runtime.base import (
     Usage,
     Volume,
 )
+from gary.runtime.docker_api import LABEL_NODE
 from gary.runtime.docker_bridges import Bridges
 from gary.runtime.docker_connection import NAME, Connection, Refused
 from gary.runtime.docker_creation import Creation
@@ -135,6 +136,9 @@ class DockerRuntime:
 
     async def ping(self) -> None:
         await self._connection.ping()
+
+    async def list_newest(self) -> None:
+        await self._connection.containers(limit=1, filters={"label": [LABEL_NODE]})
 
     async def start_canary(self, name: str) -> str:
         from gary.runtime.docker_canary import start_canary

@@ -72,9 +72,13 @@ class StopContainer:
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Effect that lists the containers of ``nodes`` (all ids of this host), then calls ``Agent.observed``."""
+    """Effect that lists the containers of ``nodes`` (all ids of this host), then calls ``Agent.observed``.
+
+    ``is_routine``: nothing waits for the list, so the driver may skip it if it has found no change.
+    """
 
     nodes: tuple[NodeId, ...]
+    is_routine: bool = False
 
 
 @dataclass(frozen=True, slots=True)
