@@ -7,7 +7,7 @@ import pytest
 from gary.cli.output.problems import other_titles
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.doctor.findings import Severity
-from gary.core.deployments.https.certificate_watch import GRACE_S, INTERVAL_S, RETRY_S
+from gary.core.deployments.https.certificate_watch import FINDINGS_MAX, GRACE_S, INTERVAL_S, NO_PROXY_S, RETRY_S
 from gary.core.io.https_requests import ServedCertificate
 from gary.core.io.io_requests import IoFailure
 from gary.spec import Constraint
@@ -124,6 +124,37 @@ def test_a_label_or_the_removal_of_the_proxy_ends_the_problem():
     assert shop.codes(GRACE_S + RETRY_S) == MISSING
     shop.ask("remove", "edge")
     assert shop.codes(GRACE_S + 3 * RETRY_S) == []
+
+
+def test_a_stopped_proxy_is_a_warning_of_each_domain_until_it_is_started():
+    shop = Shop(ServedCertificate((NAME,), WALL_S - 86_400, WALL_S + 80 * 86_400))
+    shop.ask("stop", "edge")
+    shop.cluster.run(NO_PROXY_S + 10.0)
+    status = shop.ask("status")
+    lines, findings = other_titles(status), list(application_findings([status]))
+    assert [each["code"] for each in status["other_problems"]] == ["no_proxy"] * 2
+    assert (status["state"], {each.verdict for each in findings}) == ("whole", {Severity.WARNING})
+    assert all(each in lines[0] for each in (f"no proxy serves {NAME}", "gary start edge", "gary https"))
+    assert growth(shop.cluster, 120.0) == []
+    shop.ask("start", "edge")
+    shop.cluster.run(5.0)
+    assert shop.ask("status")["other_problems"] == []
+
+
+def test_routers_of_the_users_own_need_no_proxy_that_gary_knows():
+    shop = Shop(labels=(("traefik.enable", "true"), ("traefik.http.routers.own.rule", f"Host(`{NAME}`)")))
+    shop.ask("remove", "edge")
+    shop.cluster.run(NO_PROXY_S + 10.0)
+    assert shop.ask("status")["other_problems"] == []
+
+
+def test_problems_of_domains_beyond_the_limit_are_counted_once():
+    names = [f"site{number}.example.com" for number in range(FINDINGS_MAX + 3)]
+    shop = Shop(replicas=1, labels=tuple(sorted(domain_labels(names, None).items())))
+    shop.ask("remove", "edge")
+    shop.cluster.run(NO_PROXY_S + 100.0)
+    assert len(shop.ask("status")["other_problems"]) == FINDINGS_MAX
+    assert place_of(shop.cluster, "web/1").agent.counters["domain_problems_unreported"] == 3
 
 
 def test_a_proxy_without_tls_is_no_problem():

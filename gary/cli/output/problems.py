@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.cli.client import Answer
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
-from gary.problem_codes import CERTIFICATE_CODES, ProblemCode
+from gary.problem_codes import DOMAIN_CODES, ProblemCode
 from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 
@@ -50,7 +50,7 @@ def _has_no_section(row: Answer) -> bool:
         ProblemCode.DATA_IGNORED,
         ProblemCode.COPIES_BEHIND,
         ProblemCode.WRITES_OUTSIDE_MOUNTS,
-        *CERTIFICATE_CODES,
+        *DOMAIN_CODES,
     )
 
 

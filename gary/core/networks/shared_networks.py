@@ -57,6 +57,8 @@ class SharedNetworks:
         """The local containers that were last reported to each network."""
         self._reported_addresses: dict[DeploymentId, Mapping[Slot, str]] = {}
         """The local addresses that were last reported to the applications, by network."""
+        self._with_proxy: dict[DeploymentId, bool] = {}
+        """Whether each network had a proxy when the applications were last told."""
         self._networks: dict[DeploymentId, SharedNetwork | None] = {}
         """The shared networks on this node, each with the value that ``of`` last returned for it."""
         self._applications: dict[DeploymentId, list[_Guest] | None] = {}
@@ -140,7 +142,10 @@ class SharedNetworks:
             if changed:
                 self._reported_addresses[id] = local_addresses
                 self._evaluate_applications({split_key(slot)[0] for slot, _ in changed})
-        for known in (self._reported_endpoints, self._reported_addresses):
+            if self._with_proxy.setdefault(id, state.has_proxy) != state.has_proxy:
+                self._with_proxy[id] = state.has_proxy
+                self._evaluate_applications({split_key(slot)[0] for slot in present})
+        for known in (self._reported_endpoints, self._reported_addresses, self._with_proxy):
             for id in known.keys() - self._deployments.keys():
                 del known[id]
         if not self._next_ask.is_scheduled:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gary.identity import NodeId, Slot
-from gary.problem_codes import CERTIFICATE_CODES, ProblemCode
+from gary.problem_codes import DOMAIN_CODES, ProblemCode
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -16,7 +16,7 @@ class DataFinding:
 
     A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
     One about writes outside the mounts has the ``name`` ``CONTAINER_ID:DIRECTORY``.
-    One about a certificate has the domain as its ``name``, and no ``slot``.
+    One about a domain or its certificate has the domain as its ``name``, and no ``slot``.
     Any other ``fix`` replaces the usual one for its code.
     """
 
@@ -32,8 +32,8 @@ class DataFinding:
         return self.code in (ProblemCode.SECOND_INSTANCE, ProblemCode.SECOND_INSTANCE_SUSPECTED)
 
     @property
-    def is_about_certificate(self) -> bool:
-        return self.code in CERTIFICATE_CODES
+    def is_about_domain(self) -> bool:
+        return self.code in DOMAIN_CODES
 
     @property
     def is_about_container(self) -> bool:

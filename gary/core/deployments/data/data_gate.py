@@ -61,7 +61,7 @@ class DataGate:
         self._node = here
         self._replication = replication
         own = (each for each in replication.state.data_findings if each.node == here.node)
-        self._findings = {each for each in own if not (each.is_about_container or each.is_about_certificate)}
+        self._findings = {each for each in own if not (each.is_about_container or each.is_about_domain)}
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
         self._ignored = IgnoredDirectories(here.node)

@@ -311,7 +311,8 @@ def _of_certificates(state: State, view: ClusterView) -> Iterator[Problem]:
 
     for domain, each in sorted(current_findings(state, view.alive).items()):
         verb = "will soon fail" if each.code == ProblemCode.CERTIFICATE_EXPIRING else "fails"
-        yield Problem("", each.code, each.cause, each.fix, f"HTTPS {verb} for {domain}", domain)
+        title = each.cause if each.code == ProblemCode.NO_PROXY else f"HTTPS {verb} for {domain}"
+        yield Problem("", each.code, each.cause, each.fix, title, domain)
 
 
 def _has_finding(state: State, promise: Promise) -> bool:

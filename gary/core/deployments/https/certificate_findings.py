@@ -15,7 +15,7 @@ from gary.core.io.https_requests import ServedCertificate
 from gary.identity import NodeId, service_of
 from gary.problem_codes import ProblemCode
 from gary.shell_commands import shell_command
-from gary.spec.domains import https_domains
+from gary.spec.domains import declared_domains, https_domains
 from gary.utc_times import utc_minute
 
 LAST_SHARE: Final = 1 / 7
@@ -54,6 +54,14 @@ def fix_for(proxy: str) -> str:
     )
 
 
+def without_proxy(state: State, service: str, domain: str, node: NodeId) -> DataFinding | None:
+    """Return the finding for a domain while no proxy is known. Labels of the user's own may be for another proxy."""
+    if domain not in declared_domains(state.services[service]):
+        return None
+    fix = "if you have stopped the proxy, run 'gary start edge'; to deploy one, run 'gary https'"
+    return DataFinding(node, "", ProblemCode.NO_PROXY, domain, f"no proxy serves {domain}", fix)
+
+
 def watched_domains(state: State) -> dict[str, str]:
     """Return the service of each domain that needs a certificate."""
     if state.spec is None:
@@ -72,6 +80,6 @@ def current_findings(state: State, alive: BootEpochs | set[NodeId]) -> Mapping[s
     return {
         each.name: each
         for each in sorted(state.data_findings)
-        if each.is_about_certificate and each.name in services and not state.is_gone(each.node)
+        if each.is_about_domain and each.name in services and not state.is_gone(each.node)
         if each.node in alive or not promises_on(state, services[each.name], alive)
     }

@@ -3,6 +3,8 @@
 Each node that runs a service makes its own handshakes, through the proxy's shared network. A fault becomes a finding
 once every look has seen it for ``GRACE_S``, and ends with the first good look. A look that fails changes no finding,
 so a restart or a failover of the proxy neither begins nor ends a problem. A service's findings move with it.
+
+If the proxy is stopped or removed, that replaces the findings about certificates.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from gary.core.deployments.https.certificate_findings import (
     fix_for,
     promises_on,
     watched_domains,
+    without_proxy,
 )
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
@@ -29,6 +32,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.https_requests import Handshakes, ReadServedCertificates, ServedCertificate
 from gary.core.io.io_requests import IoFailure
 from gary.identity import DeploymentId
+from gary.problem_codes import ProblemCode
 from gary.runtime.base import ContainerState
 from gary.spec import DEFAULT_NETWORK
 from gary.spec.domains import PROXY_NETWORK
@@ -39,6 +43,8 @@ GRACE_S: Final = 180.0
 INTERVAL_S: Final = 600.0
 RETRY_S: Final = 30.0
 """The time between two looks, unless the last one has found a good certificate."""
+NO_PROXY_S: Final = 30.0
+"""How long the shared network must be without a proxy. A starting node needs a moment to get its document."""
 PROXIES_MAX: Final = 8
 FINDINGS_MAX: Final = 20
 
@@ -73,10 +79,11 @@ class CertificateWatch:
         self._domains: dict[str, _Domain] = {}
         self._is_looking = False
         self._without_proxy_since = math.inf
+        self._unreported = 0
 
     def advance(self, state: State, published: Collection[DataFinding], wake_up: WakeUp) -> set[DataFinding]:
         """Begin the looks that are due, and return the findings. An earlier agent may have ``published`` some."""
-        here, own = self._node, {each.name: each for each in published if each.is_about_certificate}
+        here, own = self._node, {each.name: each for each in published if each.is_about_domain}
         running = {c.labels.slot for c in here.engines.containers(self._id) if c.state is ContainerState.RUNNING}
         before, self._domains, routed, findings = self._domains, {}, [], []
         for name, service in watched_domains(state).items():
@@ -92,6 +99,10 @@ class CertificateWatch:
         if routed and not self._is_looking:
             self._look_if_due(state, {name: self._domains[name] for name in routed}, wake_up)
         findings += [each.finding for each in self._domains.values() if each.finding]
+        unreported = max(0, len(findings) - FINDINGS_MAX)
+        if unreported > self._unreported:
+            here.counters["domain_problems_unreported"] += unreported - self._unreported
+        self._unreported = unreported
         return set(sorted(findings)[:FINDINGS_MAX])
 
     def _inherit(self, state: State, name: str) -> DataFinding | None:
@@ -100,30 +111,40 @@ class CertificateWatch:
         return found and replace(found, node=here.node)
 
     def _look_if_due(self, state: State, domains: Mapping[str, _Domain], wake_up: WakeUp) -> None:
-        now = self._node.clock.now
+        networks = (each.state for each in self._node.networks.shared(state).values())
+        network = next((each for each in networks if each.name == PROXY_NETWORK and each.has_proxy), None)
+        if network is None:
+            self._note_no_proxy(state, domains, wake_up)
+            return
+        now, self._without_proxy_since = self._node.clock.now, math.inf
+        for domain in domains.values():
+            if domain.finding and domain.finding.code == ProblemCode.NO_PROXY:
+                domain.finding = None
         due = {name: each for name, each in domains.items() if each.due_at <= now}
-        if due and (proxies := self._find_proxies(state)):
+        if due and (proxies := self._healthy_proxies(network)):
             self._is_looking = True
             request = ReadServedCertificates(tuple(proxies), tuple(due))
             self._node.questions.ask(request, partial(self._looked, state.name, [*proxies.values()], due))
             return
         for domain in due.values():
             domain.saw_nothing(now)
-            if now >= self._without_proxy_since + GRACE_S:
-                domain.finding = None
         for domain in domains.values():
             if domain.finding or domain.suspected:  # Routine evaluations suffice for the others.
                 wake_up.by(domain.due_at)
 
-    def _find_proxies(self, state: State) -> dict[str, str]:
-        """Return the application of each healthy proxy, by its address. Note since when none is deployed."""
-        here = self._node
-        networks = (each.state for each in here.networks.shared(state).values())
-        network = next((each for each in networks if each.name == PROXY_NETWORK), None)
-        if network is None or not network.has_proxy:
-            self._without_proxy_since = min(self._without_proxy_since, here.clock.now)
-            return {}
-        self._without_proxy_since, addresses = math.inf, network.allocation.addresses(DEFAULT_NETWORK)
+    def _note_no_proxy(self, state: State, domains: Mapping[str, _Domain], wake_up: WakeUp) -> None:
+        now, services = self._node.clock.now, watched_domains(state)
+        self._without_proxy_since = min(self._without_proxy_since, now)
+        if now < self._without_proxy_since + NO_PROXY_S:
+            wake_up.by(self._without_proxy_since + NO_PROXY_S)
+            return
+        for name, domain in domains.items():
+            domain.saw_nothing(now)
+            domain.finding = without_proxy(state, services[name], name, self._node.node)
+
+    def _healthy_proxies(self, network: State) -> dict[str, str]:
+        """Return the application of each healthy proxy in the shared ``network``, by its address."""
+        here, addresses = self._node, network.allocation.addresses(DEFAULT_NETWORK)
         found = sorted(
             (each.application, address)
             for each in network.guests
