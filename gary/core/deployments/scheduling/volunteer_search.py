@@ -123,6 +123,9 @@ class Recruitment:
         self._attempts = 0
         """How many times in a row all nodes were asked and a slot stayed unassigned. This sets the retry backoff."""
         self._not_before = 0.0
+        self._unplaced: set[Slot] = set()
+        """The slots, and possibly ``WITNESSES``, that have caused the backoff. It does not delay any other search."""
+        self._generation: Generation | None = None
         self._is_answered = True
         """Whether all nodes in ``_asked`` that got a request have replied."""
         self._last_resort: set[Slot] = set()
@@ -208,6 +211,10 @@ class Recruitment:
         before, self._waived = self._waived, {slot for slot, record in state.memory_use.items() if record.is_waived}
         if self._waived - before:
             self.end_backoff()
+        if state.effective != self._generation and self._attempts:  # The new spec may fit a node.
+            self.end_backoff()
+            self._attempts = 0  # A search that is under way has asked only the nodes that fit the old one.
+        self._generation = state.effective
         if self._call is not None:
             is_waiting = any(node in view.alive and node not in self._call.offers for node in self._call.asked)
             if is_waiting and now < self._call_until:
@@ -219,8 +226,10 @@ class Recruitment:
         if not due and (not short or self._vacant_since.keys() - {WITNESSES}):
             return Placement(), wake_up.at
         if now < self._not_before:
-            wake_up.by(self._not_before)
-            return Placement(), wake_up.at
+            if all(slot in self._unplaced for slot, _ in due) and (not short or WITNESSES in self._unplaced):
+                wake_up.by(self._not_before)
+                return Placement(), wake_up.at
+            self._attempts, self._not_before = 0, 0.0
         for missing in dict.fromkeys(missing for _, missing in due if missing):
             self._failover.record_call(missing)
             draft.call(missing)
@@ -329,6 +338,7 @@ class Recruitment:
             for slot in [slot for slot in memory if slot not in needed]:
                 del memory[slot]
         self._last_resort &= needed
+        self._unplaced &= needed | {WITNESSES}
         self._take_over_at = {slot: at for slot, at in self._take_over_at.items() if slot in needed}
         if not needed and self._call is None:
             self._attempts = 0
@@ -596,6 +606,7 @@ class Recruitment:
         if is_complete and self._begin_last_resort(view, unplaced):
             return
         if is_unsatisfied:
+            self._unplaced = {vacancy.slot for vacancy in unplaced} | ({WITNESSES} if lacks_witnesses else set())
             self._attempts += 1
             self._not_before = now + BACKOFF.nth(self._attempts) * self._node.rng.uniform(0.75, 1.25)
 
