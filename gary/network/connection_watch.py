@@ -135,23 +135,29 @@ class ConnectionWatch:
 def _probe_routed(ends: Ends, due: Mapping[Ip, _Doubt]) -> None:
     probes, is_remote = [], cache(ends.is_remote)
     for each in open_connections(due):
-        if (server := due.get(each.server)) and not is_remote(each.client):
+        server = None if is_remote(each.client) else due.get(each.server)
+        client = None if is_remote(each.server) else due.get(each.client)
+        # A NAT that saw only the server's identical answers would forget the connection within minutes.
+        if server or (client and client.verdict is Verdict.PRESENT):
             probes.append(Probe(each.original, is_client=True))
-            if server.verdict is not Verdict.PRESENT:
-                mark_ended(each, for_client=True)
-        if (client := due.get(each.client)) and not is_remote(each.server):
+        if server and server.verdict is not Verdict.PRESENT:
+            mark_ended(each, for_client=True)
+        if client:
             probes.append(Probe(each.reply, is_client=False))
-            if client.verdict is Verdict.GONE:
-                mark_ended(each, for_client=False)
+        if client and client.verdict is Verdict.GONE:
+            mark_ended(each, for_client=False)
     send_probes(probes)
 
 
 def _probe_published(ends: Ends, due: Mapping[Ip, _Doubt]) -> None:
     current = _published(ends, due)
     for address, doubt in due.items():
-        for each in current.get(address, ()) if doubt.verdict is not Verdict.PRESENT else ():
+        tracked = current.get(address, set())
+        for each in tracked if doubt.verdict is not Verdict.PRESENT else ():
             mark_ended(each, for_client=True)
-        send_probes(Probe(each.original, is_client=True) for each in doubt.published.union(current.get(address, ())))
+        # The probe of a tracked connection must pass the host's NAT, which would otherwise see only the answers.
+        send_probes(Probe(each.reply.reverse, is_client=True) for each in tracked)
+        send_probes(Probe(each.original, is_client=True) for each in doubt.published - tracked)
 
 
 def _published(ends: Ends, among: Collection[Ip] | None) -> dict[Ip, set[Connection]]:

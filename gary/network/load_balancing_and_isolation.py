@@ -173,7 +173,8 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     # Clients outside the cluster may never get the ICMP error that reports a lower MTU.
     clamp = "tcp flags & syn == syn tcp option maxseg size set rt mtu"
     clamping = [clamp] if any(peer.mtus for peer in wanted.peers) else []
-    unmarking = ["tcp flags & (syn | ack) == syn | ack ct mark set 0"] if _balanced(wanted) else []
+    # Another router's probe accepts no connection, and must leave the mark of an ended one.
+    unmarking = ["tcp flags & (syn | ack) == syn | ack tcp sequence != 0 ct mark set 0"] if _balanced(wanted) else []
     # The detour of this connection is gone. A direct reply would make the client reset it, so it waits for the repair.
     waiting = (
         f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "

@@ -30,6 +30,9 @@ _SETTINGS: Final = {
     "ipv4/conf/default/proxy_arp": "1",
 }
 """The sysctls of the router's namespace. Devices inherit the ``default`` values when they are moved into it."""
+_REPEATED_ACK_TIMEOUT: Final = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_max_retrans")
+"""Conntrack takes the identical answers to ``tcp_probes`` for retransmissions, and would drop the entry in minutes."""
+_IDLE_CONNECTION_S: Final = 5 * 86_400
 
 
 class Namespace:
@@ -87,6 +90,8 @@ class Namespace:
 def _set_up() -> None:
     for name, value in _SETTINGS.items():
         Path("/proc/sys/net", name).write_text(value)
+    if _REPEATED_ACK_TIMEOUT.exists():  # If conntrack is not loaded yet, the next repair sets it.
+        _REPEATED_ACK_TIMEOUT.write_text(str(_IDLE_CONNECTION_S))
 
 
 def enter(path: Path) -> None:

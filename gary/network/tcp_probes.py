@@ -2,6 +2,9 @@
 
 A connected socket answers a SYN with an ACK (RFC 5961). If the other end still has the connection, nothing else
 happens. Otherwise its kernel, or a firewall rule, answers that ACK with a valid reset.
+
+Linux's conntrack takes four identical ACKs in a row for retransmissions, and then keeps the connection for only five
+minutes of silence. Any packet in the other direction ends such a row, even the probe itself.
 """
 
 from __future__ import annotations

@@ -94,6 +94,40 @@ def test_clients_wait_for_a_fenced_server_until_it_is_replaced(place: Site, path
     assert hanging(paths) == set()
 
 
+def short_lived(place: Site) -> list[str]:
+    """Return the established connections that a host or a router would forget after less than a day of silence."""
+    listings = [
+        run(["cat", "/proc/net/nf_conntrack"])
+        for host in (place.entry, place.other)
+        for run in (host.machine.run, lambda command, host=host: host.in_router(*command))
+    ]
+    entries = [line.split() for listing in listings for line in listing.splitlines() if "ESTABLISHED" in line]
+    assert entries
+    # Without NAT, the next packet restores a forgotten entry.
+    translated = (each for each in entries if (each[6][4:], each[7][4:]) != (each[11][4:], each[10][4:]))
+    return [" ".join(each) for each in translated if int(each[4]) < 86_400]
+
+
+@pytest.mark.parametrize(
+    "checked",
+    [
+        "all by its host",
+        *(pytest.param(each, marks=pytest.mark.soak) for each in ("the server", "all by the other host")),
+    ],
+)
+def test_probes_do_not_make_the_kernel_forget_idle_connections(place: Site, paths: Paths, checked: str) -> None:
+    if checked == "the server":
+        apply(place, Standing.EXPECTED)
+    else:
+        agent = (place.entry if checked == "all by its host" else place.other).agent
+        agent.kill()
+        agent.start()
+    apply(place, Standing.HEALTHY)
+    assert hanging(paths, ROUND_S * (PROBING_ROUNDS[-1] + 2)) == set(paths)
+    assert short_lived(place) == []
+    assert all_carry(paths)
+
+
 @pytest.mark.soak
 def test_a_server_that_answers_drains_until_a_new_agent_learns_that_it_is_replaced(place: Site, paths: Paths) -> None:
     apply(place, None)
