@@ -142,10 +142,11 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     if running and container is not None:
         if container.health is Health.UNHEALTHY:
             return _failing(promise, restart_state, frozen_text.UNHEALTHY)
+        has_settled = now >= settles_at_s(restart_state, once_healthy=promise.once_healthy)
         is_healthy = container.health is Health.HEALTHY or (
-            container.health is Health.NONE and restart_state.running != "" and now >= settles_at_s(restart_state)
+            container.health is Health.NONE and restart_state.running != "" and has_settled
         )
-        if is_healthy and (restart_state.failures == 0 or now >= settles_at_s(restart_state)):
+        if is_healthy and (restart_state.failures == 0 or has_settled):
             return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
         return promise
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:

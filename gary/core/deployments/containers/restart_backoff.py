@@ -196,7 +196,11 @@ def _may_restart(policy: RestartPolicy, restart_state: RestartState) -> bool:
     return not policy.attempts_max or restart_state.attempts < policy.attempts_max
 
 
-def settles_at_s(restart_state: RestartState) -> float:
-    """Return the time from which a running container has been up long enough to count as healthy."""
-    needed = SETTLE_S if restart_state.failures == 0 else max(STEADY_S, SETTLE_S)
-    return restart_state.since_s + needed
+def settles_at_s(restart_state: RestartState, *, once_healthy: bool = False) -> float:
+    """Return the time from which a running container has been up long enough to count as healthy.
+
+    A container that keeps failing must prove itself. One failure of a slot that was ``once_healthy``, as in a restart
+    of its engine, says nothing about the container, and clients wait meanwhile.
+    """
+    is_trusted = restart_state.failures == 0 or (restart_state.failures == 1 and once_healthy)
+    return restart_state.since_s + (SETTLE_S if is_trusted else STEADY_S)

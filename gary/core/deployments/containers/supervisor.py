@@ -241,8 +241,8 @@ class SlotSupervisor:
                 seen = self._follow_job(promise.slot, container, seen)
             if seen != restart_state:
                 self.restart_states[promise.slot] = seen
-            if seen.running and settles_at_s(seen) > now:
-                wake_up.by(settles_at_s(seen))
+            if seen.running and (settled_at := settles_at_s(seen, once_healthy=promise.once_healthy)) > now:
+                wake_up.by(settled_at)
             if seen.retry_at_s > now:
                 wake_up.by(seen.retry_at_s)
         for slot in [slot for slot in self.restart_states if slot not in own_slots]:
