@@ -49,12 +49,13 @@ class ProblemCode(StrEnum):
     CERTIFICATE_EXPIRING = "certificate_expiring"
     CERTIFICATE_EXPIRED = "certificate_expired"
     NO_PROXY = "no_proxy"
+    NO_HTTP_PORT = "no_http_port"
     JOB_FAILED = "job_failed"
     UPDATE_FAILED = "update_failed"
 
 
 CERTIFICATE_CODES = (ProblemCode.CERTIFICATE_MISSING, ProblemCode.CERTIFICATE_EXPIRING, ProblemCode.CERTIFICATE_EXPIRED)
-DOMAIN_CODES = (*CERTIFICATE_CODES, ProblemCode.NO_PROXY)
+DOMAIN_CODES = (*CERTIFICATE_CODES, ProblemCode.NO_PROXY, ProblemCode.NO_HTTP_PORT)
 
 
 class ProblemKind(NamedTuple):
@@ -117,8 +118,9 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.MOVE_WAITING_FOR_MEMORY: ProblemKind(degrades=False, is_warning=True),
     # No deploy can fix these, and one may have to succeed before the DNS records are changed.
     **dict.fromkeys(CERTIFICATE_CODES, ProblemKind(degrades=False, check="https", is_logged=True)),
-    # A proxy without the cluster socket may serve the domain, and Gary cannot see that.
+    # Another proxy may serve the domain, and Gary cannot see that.
     ProblemCode.NO_PROXY: ProblemKind(degrades=False, is_warning=True, check="https", is_logged=True),
+    ProblemCode.NO_HTTP_PORT: ProblemKind(degrades=False, is_warning=True, check="https", is_logged=True),
     # These last until the next run or deploy, which must not wait for them to end.
     ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.UPDATE_FAILED: ProblemKind(degrades=False, is_warning=True),

@@ -17,6 +17,7 @@ _OWN: Final = "gary_"
 """Begins the name of each router that ``x-gary.domain`` adds."""
 _DOMAIN: Final = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
 _RULE: Final = re.compile(r"traefik\.(?:http|tcp)\.routers\.([^.]+)\.rule", re.IGNORECASE)
+_TARGET: Final = re.compile(r"traefik\.http\..+\.(?:server\.port|server\.url|service)", re.IGNORECASE)
 _HOST: Final = re.compile(r"""Host(?:SNI)?\(\s*[`"]([^`"]+)""", re.IGNORECASE)
 
 
@@ -39,6 +40,11 @@ def domain_labels(domains: Sequence[str], port: int | None) -> dict[str, str]:
     if port is not None:
         labels[f"traefik.http.services.{names[domains[0]]}.loadbalancer.server.port"] = str(port)
     return {"traefik.enable": "true", **labels}
+
+
+def names_its_port(service: Service) -> bool:
+    """Whether a label tells Traefik where to send requests. Otherwise it takes the container's lowest exposed port."""
+    return any(_TARGET.fullmatch(key) for key, _ in (*service.labels, *service.service_labels))
 
 
 def domains_in(labels: Iterable[tuple[str, str]]) -> set[str]:

@@ -49,7 +49,9 @@ def label_remarks(spec: Spec, has_proxy: Mapping[str, bool]) -> tuple[list[str],
                 f"of {labelled}"
             )
         elif labelled and name == PROXY_NETWORK and any(map(declared_domains, members)):
-            warnings.append(f"no proxy serves the domains of {labelled} yet; deploy one with 'gary https'")
+            warnings.append(
+                f"no proxy serves the domains of {labelled}; deploy one with 'gary https', or start a stopped one"
+            )
         elif labelled:
             warnings.append(
                 f"no proxy in the shared network {name!r} sees the routing labels of {labelled} on other hosts; add "

@@ -37,7 +37,7 @@ LOSS_S = 60.0
 
 def site(number: int, version: int = 1, *, has_domain: bool = True) -> Spec:
     web = {"image": f"web:{version}", "deploy": {"update_config": {"order": "start-first"}}}
-    domain = {"x-gary": {"domain": f"site{number}.example.com"}} if has_domain else {}
+    domain = {"x-gary": {"domain": f"site{number}.example.com", "port": 80}} if has_domain else {}
     return load(None, {}, text=json.dumps({"name": f"site{number}", "services": {"web": web | domain}}))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.output.problems import other_titles
+from gary.cli.output.problems import other_titles, replica_warnings
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.doctor.findings import Severity
 from gary.core.deployments.https.certificate_watch import FINDINGS_MAX, GRACE_S, INTERVAL_S, NO_PROXY_S, RETRY_S
@@ -20,7 +20,7 @@ from tests.simulations.test_proxies import edge, on, site
 pytestmark = pytest.mark.long
 
 NAME, MISSING = "shop.example.com", ["certificate_missing"]
-LABELS = tuple(sorted(domain_labels([NAME, "www.example.com"], None).items()))
+LABELS = tuple(sorted(domain_labels([NAME, "www.example.com"], 80).items()))
 
 
 class Shop:
@@ -141,6 +141,15 @@ def test_a_stopped_proxy_is_a_warning_of_each_domain_until_it_is_started():
     assert shop.ask("status")["other_problems"] == []
 
 
+def test_a_site_without_a_port_is_told_so_at_once_and_gets_no_advice_about_certificates():
+    shop = Shop(labels=tuple(sorted(domain_labels([NAME], None).items())), expose=())
+    (warning,) = replica_warnings(shop.ask("status"))
+    assert all(each in warning for each in (NAME, "exposes no port", "port: 8080"))
+    assert shop.codes(GRACE_S + 2 * RETRY_S) == []
+    shop.deploy()
+    assert shop.ask("status")["other_problems"] == []
+
+
 def test_routers_of_the_users_own_need_no_proxy_that_gary_knows():
     shop = Shop(labels=(("traefik.enable", "true"), ("traefik.http.routers.own.rule", f"Host(`{NAME}`)")))
     shop.ask("remove", "edge")
@@ -150,7 +159,7 @@ def test_routers_of_the_users_own_need_no_proxy_that_gary_knows():
 
 def test_problems_of_domains_beyond_the_limit_are_counted_once():
     names = [f"site{number}.example.com" for number in range(FINDINGS_MAX + 3)]
-    shop = Shop(replicas=1, labels=tuple(sorted(domain_labels(names, None).items())))
+    shop = Shop(replicas=1, labels=tuple(sorted(domain_labels(names, 80).items())))
     shop.ask("remove", "edge")
     shop.cluster.run(NO_PROXY_S + 100.0)
     assert len(shop.ask("status")["other_problems"]) == FINDINGS_MAX

@@ -36,7 +36,9 @@ def test_a_domain_adds_a_router_and_the_proxys_network_and_keeps_the_default_one
     }
     assert (web.networks, spec.networks) == (("default", "proxy"), (Network("proxy", external_name="proxy"),))
     assert declared_domains(web) == ["shop.example.com", "www.example.com"]
-    assert label_remarks(spec, {})[1] == ["no proxy serves the domains of web yet; deploy one with 'gary https'"]
+    assert label_remarks(spec, {})[1] == [
+        "no proxy serves the domains of web; deploy one with 'gary https', or start a stopped one"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
-from gary.problem_codes import ProblemCode, kind_of
+from gary.problem_codes import CERTIFICATE_CODES, ProblemCode, kind_of
 from gary.promotion_hints import promotion_hint
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
@@ -311,7 +311,7 @@ def _of_certificates(state: State, view: ClusterView) -> Iterator[Problem]:
 
     for domain, each in sorted(current_findings(state, view.alive).items()):
         verb = "will soon fail" if each.code == ProblemCode.CERTIFICATE_EXPIRING else "fails"
-        title = each.cause if each.code == ProblemCode.NO_PROXY else f"HTTPS {verb} for {domain}"
+        title = f"HTTPS {verb} for {domain}" if each.code in CERTIFICATE_CODES else each.cause
         yield Problem("", each.code, each.cause, each.fix, title, domain)
 
 

@@ -14,8 +14,9 @@ from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.io.https_requests import ServedCertificate
 from gary.identity import NodeId, service_of
 from gary.problem_codes import ProblemCode
+from gary.runtime.base import Container
 from gary.shell_commands import shell_command
-from gary.spec.domains import declared_domains, https_domains
+from gary.spec.domains import declared_domains, https_domains, names_its_port
 from gary.utc_times import utc_minute
 
 LAST_SHARE: Final = 1 / 7
@@ -60,6 +61,18 @@ def without_proxy(state: State, service: str, domain: str, node: NodeId) -> Data
         return None
     fix = "if you have stopped the proxy, run 'gary start edge'; to deploy one, run 'gary https'"
     return DataFinding(node, "", ProblemCode.NO_PROXY, domain, f"no proxy serves {domain}", fix)
+
+
+def without_port(state: State, promise: Promise, container: Container, domain: str) -> DataFinding | None:
+    """Return the finding for a domain whose container the proxy ignores, because it knows no port there."""
+    service = state.promised(promise)
+    if service is None or container.exposed or service.ingress or names_its_port(service):
+        return None
+    if domain not in declared_domains(service):
+        return None
+    cause = f"the proxy cannot serve {domain}, because the image of {service.name} exposes no port"
+    fix = "add the one that serves HTTP to x-gary, as in 'port: 8080'"
+    return DataFinding(promise.node, "", ProblemCode.NO_HTTP_PORT, domain, cause, fix)
 
 
 def watched_domains(state: State) -> dict[str, str]:

@@ -4,7 +4,7 @@ Each node that runs a service makes its own handshakes, through the proxy's shar
 once every look has seen it for ``GRACE_S``, and ends with the first good look. A look that fails changes no finding,
 so a restart or a failover of the proxy neither begins nor ends a problem. A service's findings move with it.
 
-If the proxy is stopped or removed, that replaces the findings about certificates.
+If the proxy is stopped or removed, or knows no port of the service, that replaces the finding about a certificate.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from gary.core.deployments.https.certificate_findings import (
     fix_for,
     promises_on,
     watched_domains,
+    without_port,
     without_proxy,
 )
 from gary.core.deployments.networks.traffic_targets import serves
@@ -69,6 +70,10 @@ class _Domain:
     def saw_nothing(self, now: float) -> None:
         self.suspected, self.due_at = None, now + RETRY_S
 
+    def end(self, code: ProblemCode) -> None:
+        if self.finding and self.finding.code == code:
+            self.finding = None
+
 
 class CertificateWatch:
     """Watches one deployment's domains on this node."""
@@ -84,15 +89,19 @@ class CertificateWatch:
     def advance(self, state: State, published: Collection[DataFinding], wake_up: WakeUp) -> set[DataFinding]:
         """Begin the looks that are due, and return the findings. An earlier agent may have ``published`` some."""
         here, own = self._node, {each.name: each for each in published if each.is_about_domain}
-        running = {c.labels.slot for c in here.engines.containers(self._id) if c.state is ContainerState.RUNNING}
+        running = {c.labels.slot: c for c in here.engines.containers(self._id) if c.state is ContainerState.RUNNING}
         before, self._domains, routed, findings = self._domains, {}, [], []
         for name, service in watched_domains(state).items():
             if promises := promises_on(state, service, {here.node}):
                 is_new = name not in before and not any(each.once_healthy for each in promises)
                 inherited = self._inherit(state, name) if is_new else None
                 self._domains[name] = before.get(name) or _Domain(own.get(name, inherited))
-                # The proxy requests a certificate only once it has a healthy container for the domain.
-                if any(serves(each) and each.slot in running for each in promises):
+                present = [each for each in promises if each.slot in running]
+                unrouted = [without_port(state, each, running[each.slot], name) for each in present]
+                if unrouted and all(unrouted):
+                    self._domains[name].finding = unrouted[0]
+                elif any(map(serves, present)):  # The proxy requests a certificate only for a healthy container.
+                    self._domains[name].end(ProblemCode.NO_HTTP_PORT)
                     routed.append(name)
             elif name in own and not promises_on(state, service, here.cluster.alive):
                 findings.append(own[name])
@@ -118,8 +127,7 @@ class CertificateWatch:
             return
         now, self._without_proxy_since = self._node.clock.now, math.inf
         for domain in domains.values():
-            if domain.finding and domain.finding.code == ProblemCode.NO_PROXY:
-                domain.finding = None
+            domain.end(ProblemCode.NO_PROXY)
         due = {name: each for name, each in domains.items() if each.due_at <= now}
         if due and (proxies := self._healthy_proxies(network)):
             self._is_looking = True
