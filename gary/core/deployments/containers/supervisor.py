@@ -476,6 +476,8 @@ class SlotSupervisor:
         if reason := self._uncopied.get(promise.slot):
             return replace(promise, state=PromiseState.STARTING, yielding=False, reason=reason)
         if is_scheduled(state, promise):
+            if promise.state is PromiseState.STARTING and self._runs_other_than(container, promise.slot):
+                return promise  # A created container makes it healthy, but the former one must stop first.
             stated = self._schedules.outcome(state, promise, container, now)
         else:
             stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
@@ -511,6 +513,10 @@ class SlotSupervisor:
         return replace(
             stated, reason=frozen_text.STARTED if has_started and is_start_awaited(state, promise.slot) else ""
         )
+
+    def _runs_other_than(self, container: Container | None, slot: Slot) -> bool:
+        present = (each for each in self._node.engines.containers(self._id) if each.labels.slot == slot)
+        return any(each != container and each.state is ContainerState.RUNNING for each in present)
 
     def _may_begin_again(self, state: State, view: ClusterView, promise: Promise, container: Container | None) -> bool:
         """Whether a failing replicated slot has got what its host lacked, and no other node has taken it.
