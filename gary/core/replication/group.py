@@ -303,6 +303,8 @@ class Group:
 
     def _delete(self, snapshots: list[Snapshot]) -> None:
         local, names = self.local, tuple(snapshot.name for snapshot in snapshots)
+        if not names:
+            local.store.forget_failure(DeleteSnapshots)  # Nothing retries it, so it would outlast a repair.
         is_due = names and (names != self._thinned[0] or local.is_due(self._thinned[1] + THIN_AGAIN_S))
         if is_due and local.store.is_ready_for(DeleteSnapshots):
             self._thinned = names, local.now
