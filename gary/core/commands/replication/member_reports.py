@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 SNAPSHOTS_MAX = 100
 """A report lists at most this many of the newest snapshots."""
 MOVE, RESTORE, PROMOTION = "move", "restore", "promotion"
+DIAL_S = 0.5
+"""How long after a node's death a refused connection can still show that only its agent is down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +226,10 @@ def _may_home_serve(group: Group) -> bool:
         is_open = group.lease.is_held or not local.saved.is_fenced
         return local.is_running() and is_open and not group.home.data_failure()
     may_have_lease = len(local.record.all_voters) > 1 and local.now < local.wait.leases_end_at
-    return may_have_lease or home in cluster.awaited or (home in cluster.alive and home != local.here.node)
+    if home in cluster.alive:
+        return may_have_lease or home != local.here.node
+    is_being_dialled = not cluster.is_silent(home) and local.now < cluster.missing_since(home) + DIAL_S
+    return may_have_lease or home in cluster.awaited or (is_being_dialled and home not in cluster.left)
 
 
 def operation_id(group: Group, kind: str, operation: Operation) -> str:
