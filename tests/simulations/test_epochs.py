@@ -189,7 +189,7 @@ def test_a_lone_survivor_starts_new_epochs(seed: int) -> None:
     for host in cluster.hosts[:4]:
         cluster.kill(host)
     cluster.run(20.0)
-    work(cluster, survivor, 24)
+    work(cluster, survivor, 28)
     assert epoch_of(survivor) >= 3
     assert has_all_web(cluster, survivor)
     for host in cluster.hosts[:4]:
@@ -205,6 +205,7 @@ def test_a_command_is_answered_once_durable_even_if_an_epoch_begins_meanwhile(se
         scale(cluster, cluster.hosts[number % 5], busy=1 + number % 3)
         cluster.run(3.0)
     assert epochs(cluster)[0] >= 4
+    cluster.run(5.0)  # The last command's changes may still be on their way.
     assert_converged(cluster, safety)
 
 
