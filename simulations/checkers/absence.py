@@ -41,10 +41,12 @@ class JustifiedStops(Checker):
         self._last_state: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
         self._unjustified: set[tuple[str, DeploymentId, Slot]] = set()
         self._justified: set[tuple[DeploymentId, Slot, Claim]] = set()
-        """The promises that were withdrawn while unwanted, or while another was healthy.
+        """The promises that were withdrawn while unwanted, while another was healthy, or after their own failure.
 
-        A later generation, or the other's failure, may reach the disk together with the withdrawal.
+        A later generation, or the failure of either replica, may reach the disk together with the withdrawal.
         """
+        self._announced: dict[tuple[str, int, str, Slot], PromiseState] = {}
+        """The last state in the events of each host's current agent, by deployment name and slot."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, Notify):
@@ -75,13 +77,19 @@ class JustifiedStops(Checker):
             self.found(cluster, f"{host.name} stopped {slot} although it promises that the slot is healthy there")
 
     def _record_decision(self, host: Host, event: Event) -> None:
-        if event.state != PromiseState.WITHDRAWN or host.agent is None:
+        if event.kind != "promise" or not event.state or host.agent is None:
+            return
+        key = host.name, host.life, event.deployment, event.slot
+        was, self._announced[key] = self._announced.get(key, PromiseState.HEALTHY), PromiseState(event.state)
+        if event.state != PromiseState.WITHDRAWN:
             return
         for id, deployment in host.agent.deployments.items():
             if deployment.state.name == event.deployment and (own := deployment.state.promise(host.node, event.slot)):
                 others = (other for other in active_promises(deployment.state, own.slot) if other.node != own.node)
-                is_unwanted = not is_expected(deployment.state.spec, own.slot)
-                if is_unwanted or any(other.state is PromiseState.HEALTHY for other in others):
+                is_kept = any(
+                    other.state is PromiseState.HEALTHY or _takes_over_failed(other, host, was) for other in others
+                )
+                if is_kept or not is_expected(deployment.state.spec, own.slot):
                     self._justified.add((id, own.slot, own.claim))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:

@@ -261,7 +261,7 @@ def withdraw(cluster: Cluster, host: Host, slot: Slot) -> None:
     rewrite(cluster, host, slot, PromiseState.WITHDRAWN)
 
 
-def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState) -> None:
+def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState, **fields) -> None:
     """Write to every disk, bypassing the agents, that the promise of ``host`` for ``slot`` has ``state``."""
     ((id, stored),) = host.storage.load().documents.items()
     actor = bytes.fromhex(host.node) + b"\0" * 8
@@ -269,7 +269,7 @@ def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState) -> No
     promise = document.state.promise(host.node, slot) or document.state.promises[0]
     promise = replace(promise, node=host.node, claim=type(promise.claim)(promise.claim.lamport, host.node))
     draft = document.draft()
-    draft.promise(replace(promise, slot=slot, state=state))
+    draft.promise(replace(promise, slot=slot, state=state, **fields))
     document.commit(draft)
     for other in cluster.hosts:
         other.storage.write([PutSnapshot(id, document.replica.save())])
@@ -651,6 +651,18 @@ def test_a_withdrawal_is_judged_by_what_the_host_knew_when_it_decided(rival, cou
     cluster.restart(here)
     safety.performs(cluster, here, Notify(Event(0.0, "promise", "", "shop", slot, "withdrawn")))
     rewrite(cluster, there, slot, PromiseState.FAILING)
+    assert stop_findings(cluster, safety, here, slot, PromiseState.HEALTHY) == count
+
+
+@pytest.mark.parametrize(("own", "is_replacing", "count"), [("starting", 1, 0), ("starting", 0, 1), ("healthy", 1, 1)])
+def test_a_failure_that_reaches_the_disk_with_the_withdrawal_justifies_only_a_handover(own, is_replacing, count):
+    cluster = settled(cluster_of(3, 1), app(3))
+    safety, here, there = Safely(), cluster.hosts[1], cluster.hosts[2]
+    slot = here.engine.present(cluster.clock.now)[0].labels.slot
+    rewrite(cluster, there, slot, PromiseState.FAILING, instead_of=(here.node,) * is_replacing)
+    cluster.restart(here)
+    for state in (own, "withdrawn"):
+        safety.performs(cluster, here, Notify(Event(0.0, "promise", "", "shop", slot, state)))
     assert stop_findings(cluster, safety, here, slot, PromiseState.HEALTHY) == count
 
 
