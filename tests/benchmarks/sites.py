@@ -14,19 +14,18 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
-from unittest.mock import patch
 
 from typer.testing import CliRunner
 
 from gary.cli.app import app
 from gary.compose import load
+from gary.core.io.effects import Effect
 from gary.core.io.io_requests import ApplyNetwork, RequestIo, ServeSockets
 from gary.spec import Spec
 from simulations.cluster import Cluster
 from simulations.content.placeholders import filled
-from simulations.driver import Take
 from simulations.host import Host
+from tests.benchmarks.agent_inputs import Handle, around_inputs
 from tests.simulations.support import cluster_of, deployed
 
 EDGES = {"default": (), "address": ("--address", "192.0.2.10"), "none": None}
@@ -87,7 +86,7 @@ class Sites:
         assert ("traefik/1" in running) is self._has_domains, running
 
     def measure(self, action: Callable[[], None]) -> Work:
-        work, handle = Work(), self.cluster.driver._handle
+        work = Work()
         began_at, listings = self.cluster.clock.now, dict[str, ServeSockets]()
 
         def note(host: Host, request: object) -> None:
@@ -96,19 +95,16 @@ class Sites:
             elif isinstance(request, ServeSockets) and listings.get(host.name) != request:
                 listings[host.name], work.listed_s = request, self.cluster.clock.now - began_at
 
-        def measured(host: Host, life: int, take: Take, given: Any) -> None:
-            def timed(*arguments: Any) -> Any:
-                began_s = time.process_time()
-                effects = take(*arguments)
-                work.cpu_s[host.name] += time.process_time() - began_s
-                for effect in effects:
-                    if isinstance(effect, RequestIo):
-                        note(host, effect.question)
-                return effects
+        def timed(host: Host, handle: Handle) -> list[Effect]:
+            began_s = time.process_time()
+            effects = handle()
+            work.cpu_s[host.name] += time.process_time() - began_s
+            for effect in effects:
+                if isinstance(effect, RequestIo):
+                    note(host, effect.question)
+            return effects
 
-            handle(host, life, timed, given)
-
-        with patch.object(self.cluster.driver, "_handle", measured):
+        with around_inputs(self.cluster, timed):
             action()
         return work
 
