@@ -102,7 +102,7 @@ async def watch_subnets(known: tuple[str, ...], report: Callable[[tuple[str, ...
     changed = asyncio.Event()
 
     def received(kind: int, body: bytes) -> None:
-        if kind == LOST or _HEADER.unpack_from(body)[3] == _GLOBAL:
+        if kind == LOST or _may_be_in_lan(body):
             changed.set()
 
     with closing(KernelEvents(subscribe(ADDRESSES), received)):
@@ -112,6 +112,12 @@ async def watch_subnets(known: tuple[str, ...], report: Callable[[tuple[str, ...
                 report(known := subnets)
             await changed.wait()
             await asyncio.sleep(SETTLE_S)
+
+
+def _may_be_in_lan(address_event: bytes) -> bool:
+    """The label of an IPv4 address is its device's name. Each new network of containers causes such an event."""
+    label = attributes(address_event[_HEADER.size :]).get(_LABEL, b"").rstrip(b"\0").decode(errors="replace")
+    return _HEADER.unpack_from(address_event)[3] == _GLOBAL and not _CONTAINER_BRIDGE.fullmatch(label)
 
 
 def add_floating(ip: Ip, device: int, lifetime_s: int) -> None:

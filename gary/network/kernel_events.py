@@ -21,6 +21,7 @@ LOST: Final = 4
 
 _HEADER: Final = struct.Struct("=IH10x")
 _SIZE_BYTES: Final = 65536
+_READS_MAX: Final = 64
 
 
 def subscribe(groups: int, protocol: int = socket.NETLINK_ROUTE) -> socket.socket:
@@ -35,7 +36,10 @@ def subscribe(groups: int, protocol: int = socket.NETLINK_ROUTE) -> socket.socke
 
 
 class KernelEvents:
-    """Calls ``received`` with the type and the body of each message on ``subscription``, until ``close``."""
+    """Calls ``received`` with the type and the body of each message on ``subscription``, until ``close``.
+
+    The socket must be non-blocking, and ``received`` must not close it.
+    """
 
     def __init__(self, subscription: socket.socket, received: Callable[[int, bytes], None]) -> None:
         self._socket, self._received = subscription, received
@@ -47,15 +51,19 @@ class KernelEvents:
         self._socket.close()
 
     def _read(self) -> None:
-        try:
-            messages = self._socket.recv(_SIZE_BYTES)
-        except OSError as error:
-            if error.errno != errno.ENOBUFS:
-                raise
-            self._received(LOST, b"")
-            return
-        offset = 0
-        while offset < len(messages):
-            size, kind = _HEADER.unpack_from(messages, offset)
-            self._received(kind, messages[offset + _HEADER.size : offset + size])
-            offset += (size + 3) & ~3
+        """Each new container causes dozens of announcements, so one turn of the loop takes all that are waiting."""
+        for _ in range(_READS_MAX):
+            try:
+                messages = self._socket.recv(_SIZE_BYTES)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:
+                    raise
+                self._received(LOST, b"")
+                return
+            offset = 0
+            while offset < len(messages):
+                size, kind = _HEADER.unpack_from(messages, offset)
+                self._received(kind, messages[offset + _HEADER.size : offset + size])
+                offset += (size + 3) & ~3

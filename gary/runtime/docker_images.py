@@ -20,6 +20,7 @@ from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_pull_stream import RegistryStalled
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
+from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Origin, Pin, Service, Variant
 from gary.transfer import image_identity
 from gary.transfer.base import Image, RegistryCredentials
@@ -58,6 +59,7 @@ class DockerImages:
         self._registry_s_max = registry_s_max
         self._temporary_tag_lock = asyncio.Lock()
         self._hold_lock = asyncio.Lock()
+        self._holds: SharedLookups[str | None] = SharedLookups()
         self._platform = ""
 
     def learn(self, version: Mapping[str, Any]) -> None:
@@ -247,8 +249,11 @@ class DockerImages:
 
         The containerd image store deletes an image when a build takes over its last tag, even if a container uses it.
         """
+        return await self._holds.get((image, holder), partial(self._hold, image, holder)) or ""
+
+    async def _hold(self, image: Image, holder: str) -> str | None:
         if (found := await self.find(image)) is None:
-            return ""
+            return None
         id, tags, name = (
             found.inspected["Id"],
             image_identity.tags_in(found.inspected),
@@ -268,7 +273,7 @@ class DockerImages:
                     await self._tag(id, name)
             except Refused as error:
                 if error.status == 404:
-                    return ""
+                    return None
                 logger.warning(
                     (
                         "cannot add a protective tag to the image %s, so rebuilding it may delete the deployed "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 from typing import Any
 
@@ -9,9 +10,10 @@ import pytest
 
 from gary import operations as ops
 from gary.core.agent import Agent
-from gary.core.content.io_requests import Fetch
+from gary.core.content.io_requests import Fetch, Find
 from gary.core.content.staging import QUIET_S, STAGED_S
 from gary.core.io.effects import Effect
+from gary.core.io.io_requests import RequestIo
 from gary.core.messaging.messages import Request
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
@@ -21,6 +23,7 @@ from simulations.content.images import PLATFORM, make_image
 from simulations.host import Host
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
 from tests.simulations.test_doctor import verdicts
+from tests.simulations.test_many_applications import counting
 
 pytestmark = pytest.mark.long
 
@@ -65,6 +68,16 @@ def seconds_until_it_runs(cluster: Cluster, spec: Spec) -> float:
     cluster.deploy(cluster.hosts[0], spec)
     assert cluster.run_until(lambda: runs(cluster, spec.services[0].replicas), 120.0)
     return cluster.clock.now - began
+
+
+def test_the_periodic_check_of_an_unchanged_image_causes_no_further_evaluation() -> None:
+    cluster, work = cluster_of(1, 1), Counter()
+    settled(cluster, built(cluster, ONE))
+    cluster.run(60.0)
+    cluster.driver.watch(RequestIo, lambda host, effect: work.update([type(effect.question)]))
+    with counting(work):
+        cluster.run(600.0)
+    assert work[Find] >= work["evaluations"] - 1 > 5
 
 
 def test_an_image_has_as_many_copies_as_the_resilience_and_then_requests_stop() -> None:

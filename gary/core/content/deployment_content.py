@@ -154,7 +154,7 @@ class DeploymentContent:
         items = {key: self.items[key] for artifact in artifacts for key in artifact.keys}
         for item in items.values():
             if self._node.clock.now >= item.seen_at_s + LOOK_S:
-                item.look()
+                item.verify()
         if any(item.presence is None for item in items.values()):
             return False
         own = {key: item.holding for key, item in items.items()}

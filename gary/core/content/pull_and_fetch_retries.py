@@ -60,6 +60,10 @@ class _RetryState:
     registry_reason: str = ""
 
 
+def _do_nothing() -> None:
+    pass
+
+
 class Download:
     """The state of one image or file on this host, and the attempts to download it.
 
@@ -144,6 +148,10 @@ class Download:
             )
         if (then or self._changed) not in self._after_check:
             self._after_check.append(then or self._changed)
+
+    def verify(self) -> None:
+        """Like ``look``, but reconcile the deployment only if the result differs from the last one."""
+        self.look(_do_nothing)
 
     def _on_presence(self, presence: Presence, error: str = "") -> None:
         if presence != self.presence:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
 import socket
@@ -9,6 +10,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv6Address
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -18,6 +20,7 @@ from gary.config import AgentConfig
 from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
 from gary.daemon.host_location import locate
 from gary.errors import ConfigError
+from gary.network import host_addresses
 from gary.network.base import NetworkFailed
 from gary.network.host_addresses import lan_subnets
 from gary.network.neighbours import advertiser, arp_sender
@@ -135,6 +138,27 @@ def test_a_client_that_sent_too_early_reaches_a_published_port_from_the_same_sou
         assert lan.hold(1).is_held
         client.sendto(b"again", (lan.floating, 9))
         assert server.recv(8) == b"again"
+
+
+@pytest.mark.engine
+@pytest.mark.parametrize("lan", [("10.77.0.", 24)], indirect=True)
+def test_a_new_subnet_is_reported_and_a_bridge_of_containers_causes_no_search(lan: Lan, monkeypatch) -> None:
+    monkeypatch.setattr(host_addresses, "lan_subnets", search := Mock(wraps=lan_subnets))
+    monkeypatch.setattr(host_addresses, "SETTLE_S", 0.0)
+    lan.ip(1, "link add gary-0a type bridge")
+
+    async def watch():
+        reports = asyncio.Queue()
+        watching = asyncio.create_task(host_addresses.watch_subnets((), reports.put_nowait))
+        assert await reports.get() == ("10.77.0.0/24",)
+        lan.ip(1, "address add 10.130.0.1/24 dev gary-0a")
+        await asyncio.sleep(0.2)
+        lan.ip(1, "address add 10.78.0.1/24 dev eth0")
+        assert await reports.get() == ("10.77.0.0/24", "10.78.0.0/24")
+        watching.cancel()
+
+    in_namespace(lan.machines[1].network, lambda: asyncio.run(asyncio.wait_for(watch(), PATIENCE_S)))
+    assert search.call_count == 2
 
 
 @pytest.mark.engine

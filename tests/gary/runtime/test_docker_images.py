@@ -163,6 +163,19 @@ async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
     assert either.image_names() == before
 
 
+async def test_deployments_that_check_one_image_together_share_the_lookup(
+    either: Engine, runtime: DockerRuntime
+) -> None:
+    holder, image = "0" * 8, local("common:1", layers_saying("common"))
+    either.import_image(layers_saying("common")[0], "common:1")
+    with mock.patch.object(Client, "find", autospec=True, side_effect=Client.find) as find:
+        ids = await asyncio.gather(*(runtime.hold_image(image, holder) for _ in range(10)))
+    assert (set(ids), find.call_count) == ({either.ask("GET", "/images/common:1/json")["Id"]}, 1)
+    await runtime.release_images([], holder)
+    either.remove_tag("common:1")
+    assert await runtime.hold_image(image, holder) == ""
+
+
 def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
