@@ -49,8 +49,8 @@ class Contestant(Protocol):
 class Orchestrator(Contestant, Protocol):
     """A contestant that deploys Compose files."""
 
-    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
-        """Deploy ``file`` with the contestant's command on the first host."""
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any], *, detach: bool) -> None:
+        """Deploy ``file`` with the contestant's command on the first host. Without ``detach``, it has its defaults."""
 
 
 class RawApi:
@@ -128,7 +128,7 @@ class Swarm:
         cluster.hosts[0].engine.ask("POST", "/services/create", service)
         return begin
 
-    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any], *, detach: bool) -> None:
         unnamed = json.dumps({"services": file["services"]})  # Swarm takes the name only as an argument.
         cluster.hosts[0].docker("stack", "deploy", "--compose-file", "-", file["name"], stdin=unnamed)
 
@@ -172,8 +172,8 @@ class Gary:
             raise RuntimeError(f"the deployment was refused: {status} {answer.decode(errors='replace')}")
         return begin
 
-    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
-        cluster.deploy(cluster.hosts[0], file)
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any], *, detach: bool) -> None:
+        cluster.deploy(cluster.hosts[0], file, *["--detach"] * detach)
 
     def special(self, cluster: Cluster) -> Host:
         return cluster.hosts[0]

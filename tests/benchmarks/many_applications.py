@@ -1,8 +1,8 @@
-"""The orchestrators benchmark's large case: 100 applications on four hosts, one of which loses power.
+"""The large case of the benchmarks: 100 applications on four hosts, one of which loses power.
 
-Each application has two idle services and its own network. Gary and Swarm get the same Compose files, through
-``gary deploy`` and ``docker stack deploy``, with default settings. Gary also runs with 10 and 12 applications, to
-show how its costs grow, and once with replicated data in 20 of the 100.
+Each application has two idle services and its own network. In ``overhead``, Gary and Swarm get the same Compose files,
+through ``gary deploy`` and ``docker stack deploy``, with default settings. In ``orchestrators``, Gary also runs with 10
+and 12 applications, to show how its costs grow, and with replicated data in 20 of the 100.
 """
 
 from __future__ import annotations
@@ -84,10 +84,6 @@ class ManyApplications:
             time.sleep(SETTLE_S)
             yield from self._fail_over(watch)
 
-    def deploy_many(self) -> Iterator[Result]:
-        with watching(self._hosts.hosts) as watch:
-            yield self._deploy_up_to(MANY, watch)
-
     def with_many(self) -> Iterator[Result]:
         with watching(self._hosts.hosts) as watch:
             yield self._deploy_up_to(MANY, watch)
@@ -103,11 +99,15 @@ class ManyApplications:
         return Result(f"{len(self._deploys_s)} applications{replicated}: {work}", unit, value)
 
     def _deploy_up_to(self, count: int, watch: Watch) -> Result:
-        """Deploy applications one after another. Each is timed from its command until both of its containers run."""
+        """Deploy applications one after another. Each is timed from its command until both of its containers run.
+
+        Before the timed ones, the command does not wait for healthy containers, which saves a second each.
+        """
         while len(self._deploys_s) < count:
             number, begin_ns = len(self._deploys_s) + 1, time.time_ns()
             is_replicated = number in self._replicated_numbers
-            self._orchestrator.deploy_file(self._hosts, application(number, is_replicated=is_replicated))
+            file, detach = application(number, is_replicated=is_replicated), number < count - DEPLOYS_COMPARED
+            self._orchestrator.deploy_file(self._hosts, file, detach=detach)
             if watch.wait_until(at_least(number * len(SERVICES), self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
                 raise RuntimeError(f"{self._orchestrator.name} did not start application {number}")
             self._deploys_s.append((watch.history()[-1].at_ns - begin_ns) / 1e9)

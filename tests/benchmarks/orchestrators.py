@@ -1,9 +1,9 @@
 """Compares Gary with Docker Swarm and the raw Docker API, on the same engines in one run.
 
     python -m tests.benchmarks.orchestrators [--case small] [--repeats 3] [--only gary] [--json figures.json]
-    python -m tests.benchmarks.orchestrators --deploy-only [--cores 1]
 
-The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case.
+The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case,
+and ``overhead`` for the comparison with Swarm at that size.
 
 Needs root and the prerequisites of the engine tests. Timing starts when the request is sent to the local API, or when
 the host is lost, and stops when the engines report the containers as running. All contestants use the same image on
@@ -185,9 +185,7 @@ class Trial:
         self._hosts.reset()
 
 
-def measure(
-    benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float, *, is_deploy_only: bool
-) -> list[Figures]:
+def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float) -> list[Figures]:
     """Measure all contestants in interleaved rounds, so that a temporary slowdown of the machine affects them all."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
 
@@ -199,30 +197,25 @@ def measure(
         for contestant in contestants:
             for work, value in benchmark.deploy(contestant):
                 note(work, contestant, value)
-    for loss in () if is_deploy_only else LOSSES:
+    for loss in LOSSES:
         for contestant in (each for each in contestants if each.survives):
             for _ in range(repeats):
                 value = benchmark.loss(contestant, loss)
                 note(loss.work, contestant, value)
                 if value is None:
                     break  # a repeat would only time out again
-    if rest_s and not is_deploy_only:
+    if rest_s:
         for contestant in contestants:
             for (program, what, unit), value in benchmark.rest(contestant, rest_s).items():
                 note(f"idle, {program}: {what}", contestant, value, unit)
     return [Figures(*row, tuple(found)) for row, found in values.items()]
 
 
-def measure_many(
-    contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console, *, is_deploy_only: bool
-) -> list[Figures]:
+def measure_many(repeats: int, rest_s: float, console: Console) -> list[Figures]:
     """Measure the large case. Each trial gets new engines, which is faster than removing 200 containers."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
-    compared = ManyApplications.deploy_many if is_deploy_only else ManyApplications.with_many
-    trials = [(compared, each) for each in contestants if isinstance(each, Gary | Swarm)]
-    for trial in () if is_deploy_only else (ManyApplications.with_few, ManyApplications.with_replicated):
-        trials += [(trial, each) for each in contestants if isinstance(each, Gary)]
-    for trial, orchestrator in trials * repeats:
+    orchestrator = Gary()
+    for trial in (ManyApplications.with_few, ManyApplications.with_many, ManyApplications.with_replicated) * repeats:
         with cluster(many_applications.HOSTS) as hosts:
             orchestrator.prepare(hosts)
             for result in trial(ManyApplications(hosts, orchestrator, rest_s)):
@@ -263,7 +256,6 @@ def main() -> int:
     parser.add_argument("--network", choices=(PRIVATE, "host"), default=PRIVATE, help="network mode in the small case")
     parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
     parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
-    parser.add_argument("--deploy-only", action="store_true", help="measure neither failovers nor idle hosts")
     parser.add_argument("--cores", type=int, help="run all hosts on this many CPU cores; default: all")
     parser.add_argument("--json", type=Path, help="also write all values to this file")
     chosen = parser.parse_args()
@@ -282,9 +274,9 @@ def main() -> int:
     if chosen.case != "large":
         with cluster(HOSTS) as hosts:
             benchmark = Benchmark(hosts, chosen.network, chosen.patience, console)
-            figures += measure(benchmark, contestants, chosen.repeats, chosen.rest, is_deploy_only=chosen.deploy_only)
-    if chosen.case != "small":
-        figures += measure_many(contestants, chosen.repeats, chosen.rest, console, is_deploy_only=chosen.deploy_only)
+            figures += measure(benchmark, contestants, chosen.repeats, chosen.rest)
+    if chosen.case != "small" and Gary() in contestants:
+        figures += measure_many(chosen.repeats, chosen.rest, console)
     output = Console()
     if not output.is_terminal:
         output = Console(width=TABLE_WIDTH)  # a file has no terminal width
