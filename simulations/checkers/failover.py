@@ -131,7 +131,9 @@ class Successions:
         # A home that had stopped loses nothing to a forced promotion, but may start again before it learns of that.
         has_two_homes = is_reinstated or any(map(accepts_two_homes, orders))
         if has_two_homes or (lost_s and (is_unrelated or Partition.HEAL in modes)):
-            latest[:] = [other for other in latest if other.host is not writer.host]
+            # A cut-off home that is forced to continue is one side. The voters may still elect a successor of its past.
+            past = [before] if any(order.arguments.get("force") for order in orders) else []
+            latest[:] = [other for other in latest if other.host is not writer.host or other in past]
         else:
             latest.remove(before)
         latest.append(writer)
