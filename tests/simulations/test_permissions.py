@@ -22,12 +22,12 @@ WEB = {"app": "shop", "slot": "web/1"}
 class World(Replicated):
     """A database with ``hold``. A command that bypasses ``orders`` stands for a bug that does the same."""
 
-    def __init__(self) -> None:
+    def __init__(self, partition: Partition = Partition.HOLD) -> None:
         super().__init__()
         self.orders = CommandLog(self.cluster)
         successions = Successions(self.cluster, ReplicatedWrites(self.cluster), self.orders)
         self._checkers = CurrentData(self.cluster, successions), SingleWriter(self.cluster, successions)
-        self.first = self.deploy(database(Partition.HOLD))
+        self.first = self.deploy(database(partition))
         self.second, self.third = (host for host in self.cluster.hosts if host is not self.first)
         self.cluster.run(15.0)
 
@@ -60,6 +60,24 @@ def test_a_command_that_replaces_a_home_excuses_no_later_loss(operation: str) ->
     assert world.serving() == [world.second]
     world.bypass("restore_snapshot", id=world.snapshot())
     assert world.failed_checks() == {"current data"}
+
+
+@pytest.mark.parametrize("is_ordered", [True, False])
+def test_the_voters_may_replace_a_cut_off_home_that_an_operator_forces_to_continue(is_ordered):
+    world = World(Partition.FAILOVER)
+    cluster, forced = world.cluster, {**WEB, "force": True}
+    cluster.partition(*([host] for host in cluster.hosts))
+    cluster.run(50.0)
+    if is_ordered:
+        world.orders.give(world.first, "promote", "shop", forced)
+    else:
+        cluster.post(world.first, "promote", forced)
+    assert world.until_served() is world.first
+    cluster.heal()
+    cluster.cut(world.first)
+    assert cluster.run_until(lambda: len(world.serving()) == 2, 60.0)
+    cluster.run(2.0)
+    assert ("fence" in world.failed_checks()) != is_ordered
 
 
 def test_a_restore_excuses_going_back_only_once() -> None:
