@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from gary.spec import Partition
-from tests.simulations.replicated import Replicated, database
+from gary.spec import Partition, Port
+from tests.simulations.replicated import Replicated, database, live_data
 from tests.simulations.support import soak
 from tests.simulations.test_last_writes import assert_takeover_without_loss, settled, status_of
 from tests.simulations.test_replication import group_on, writers
@@ -124,6 +126,29 @@ def test_abandoned_data_waits_on_a_holder_that_is_not_ready():
     for host in holders:
         host.engine.come_up()
     assert writers(world.until_served(60.0, but=home))[0] == home.name
+
+
+@pytest.mark.parametrize("has_failed", [True, False], ids=["failed handover", "waiting handover"])
+def test_abandoned_data_waits_for_a_holder_that_is_down_if_it_does_not_fit_on_the_other(has_failed):
+    world, spec = Replicated(3), database(Partition.HOLD, ports=(Port(80, host=80),))
+    cluster = world.cluster
+    cluster.deploy(cluster.hosts[0], replace(spec, services=(replace(spec.services[0], replicas=2),)))
+    cluster.run(20.0)
+    home, _ = world.serving()
+    (spare,) = (host for host in cluster.hosts if host not in world.serving())
+    cluster.kill(spare)
+    cluster.run(10.0)
+    number = cluster.post(home, "leave", {"abandon_data": True, "timeout_s": 120})
+    cluster.run(1.0)
+    (move,) = filter(None, (group.home.move for group in home.agent.here.replicator.all_groups()))
+    if has_failed:
+        move.cancel("no space left on device")
+    cluster.run(40.0)
+    assert home in world.serving()
+    assert "waits for a reachable holder on which it fits" in str(home.replies[number])
+    cluster.start(spare)
+    assert cluster.run_until(lambda: spare in world.serving() and home.agent is None, 60.0)
+    assert home.name in {run.host for run in live_data(spare)}
 
 
 def test_abandoned_data_continues_from_a_copy_if_the_handover_fails():

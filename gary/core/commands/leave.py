@@ -15,6 +15,7 @@ from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Promise
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.suitability import refusal_to_take
 from gary.core.failover.records import Stage
 from gary.core.messaging.rpc import Responder
 from gary.core.replication.home.successors import best_holder
@@ -71,6 +72,8 @@ async def _wait_until_empty(here: CommandedNode, command: Command, handovers: di
         _abandon_failed_handovers(here, handovers, command.responder)
         if not (remaining := _remaining_work(here)):
             return
+        for group in (group for group in handovers if group.local.voter.is_home and not _successor(group)):
+            remaining += f"; {_name(group)} waits for a reachable holder on which it fits"
         if here.clock.now >= until:
             raise await _timeout_error(here, remaining)
         if remaining != shown:
@@ -89,9 +92,9 @@ def _remove_drills(here: CommandedNode, responder: Responder) -> None:
 
 
 def _announce_copies(here: CommandedNode, responder: Responder) -> None:
-    for local in (group.local for group in here.replicator.all_groups()):
-        if here.node in local.record.holders and not local.record.is_ended:
-            name = f"{local.deployment.name}/{local.saved.store.name}"
+    for copied in here.replicator.all_groups():
+        if here.node in copied.local.record.holders and not copied.local.record.is_ended:
+            name = _name(copied)
             responder.item(
                 {"message": f"the copy of {name} on this node will be replaced, if another node can keep it"}
             )
@@ -121,7 +124,8 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | N
     _check_still_home(here)
     check_may_leave(here, abandons_data=True)
     for group in here.replicator.all_groups():
-        if group.local.voter.is_home and group.local.spec is not None and (holder := _holder_for(group)):
+        if group.local.voter.is_home and group.local.spec is not None and (holders := _holders_that_are_up(group)):
+            holder = _successor(group) or holders[0]
             handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is Stage.READY else None
     for deployment in applications:
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
@@ -144,16 +148,21 @@ def _abandon(here: CommandedNode, deployment: Deployment, slots: Iterable[Slot],
 def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move | None], responder: Responder) -> None:
     """Let the groups that cannot send their last writes continue from a holder's copy."""
     for group, handover in list(handovers.items()):
-        local = group.local
+        local, holder = group.local, _successor(group)
+        if not holder or not local.voter.is_home:
+            continue
         if handover is not None and _waits_in_vain(group, handover):
+            if holder != handover.target:
+                handover.cancel(f"{local.name(holder)} takes over instead")
+                handovers[group] = group.home.hand_over(holder)
+                continue
             handover.copy_last_writes()
         error = "its data is not ready on this node" if handover is None else _reason_to_abandon(group, handover)
-        if error and local.voter.is_home and (holder := _holder_for(group)):
+        if error:
             del handovers[group]
             if handover is not None:
                 handover.cancel(error)
-            name = f"{local.deployment.name}/{local.saved.store.name}"
-            responder.item({"message": f"{name} continues from the last copy on {local.name(holder)}: {error}"})
+            responder.item({"message": f"{_name(group)} continues from the last copy on {local.name(holder)}: {error}"})
             slots = set(slots_with_data_on(local.deployment, here.node)).intersection(local.slots)
             _abandon(here, local.deployment, slots, holder)
 
@@ -179,7 +188,7 @@ def _check_still_home(here: CommandedNode) -> None:
         is_listed = local.saved.store.name in slots_with_data_on(local.deployment, here.node)
         is_sure = local.voter.is_home and (group.lease.is_held or not local.saved.is_fenced)
         if is_listed and len(local.record.all_voters) > 1 and not is_sure:
-            name = f"{local.deployment.name}/{local.saved.store.name}"
+            name = _name(group)
             message = f"cannot abandon the data of {name}: this node has no lease, so another one may serve it"
             hint = f"wait until its voters are reachable; or, {promotion_hint(name, needs_force=True)}"
             raise CommandError(ErrorCode.REFUSED, message, hint)
@@ -219,9 +228,25 @@ async def _timeout_error(here: CommandedNode, remaining: str) -> CommandError:
     return TimedOut(f"{message}{why}; this node stays in the cluster", f"{hint}; or use a longer --timeout")
 
 
-def _holder_for(group: Group) -> NodeId:
-    """Return the best holder that is up, even if it is not ready to take over yet, or an empty string."""
+def _name(group: Group) -> str:
+    return f"{group.local.deployment.name}/{group.local.saved.store.name}"
+
+
+def _holders_that_are_up(group: Group) -> list[NodeId]:
+    """Return the best holder first, and then those that are not ready to take over yet."""
     local = group.local
     up = {node: local.report_of(node) for node in sorted(local.record.holders) if node in local.here.cluster.alive}
     usable = (node for node, report in up.items() if report is None or report.newest or not report.problem)
-    return best_holder(local) or next(usable, "")
+    return list(dict.fromkeys(filter(None, (best_holder(local), *usable))))
+
+
+def _successor(group: Group) -> NodeId:
+    """Return the holder that gets the abandoned slots, or an empty string to wait for one.
+
+    No other node may start them afterwards. So a holder on which they do not fit, for example beside another replica
+    with the same port, is chosen only if no holder is down.
+    """
+    local, up = group.local, _holders_that_are_up(group)
+    fitting = [node for node in up if not refusal_to_take(local.here, local.state, local.slots, node)]
+    are_all_up = all(node in local.here.cluster.alive for node in local.record.holders)
+    return next(iter(fitting or (up if are_all_up else ())), "")
