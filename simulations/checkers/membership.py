@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from gary.core.agent import Agent
 from gary.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
@@ -12,10 +13,15 @@ from simulations.visibility import ViewChecker
 
 
 def expelled(cluster: Cluster) -> set[NodeId]:
-    """Return the nodes that a running agent knows to be expelled, ignoring expulsions known only to expelled nodes."""
+    """Return the nodes that a running agent knows to be expelled, ignoring expulsions known only to expelled nodes.
+
+    An expelled node whose key is corrupt gets a new ID, and stays expelled until it leaves.
+    """
     ledgers = {host.node: host.agent.standing.ledger for host in cluster.live() if host.agent}
     out = {node for node, ledger in ledgers.items() if node in ledger.expulsions}
-    return out | {other for node, ledger in ledgers.items() if node not in out for other in ledger.expulsions}
+    out |= {other for node, ledger in ledgers.items() if node not in out for other in ledger.expulsions}
+    agents = (host.agent for host in cluster.live() if isinstance(host.agent, Agent)) if out else ()
+    return out | {each.node for each in agents if each.here.enrolment.was_expelled and out & {*each.observed_nodes}}
 
 
 def active_hosts(cluster: Cluster) -> list[Host]:

@@ -3,6 +3,7 @@
 import pytest
 
 from gary.storage.base import Table
+from simulations.checkers.membership import Membership
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, app, cluster_of, is_whole, runs, settled
@@ -117,11 +118,13 @@ def test_an_expelled_host_that_has_forgotten_its_cluster_starts_nothing_until_it
     cluster.start(host)
     cluster.run(90.0)
     assert not any(host.name in names for names in cluster.running().values())
+    assert list(Membership().judge(cluster)) == []
     refusal = cluster.command(host, "join", {"token": cluster.answer(first, "invite")["token"]}).error
     assert "'gary leave'" in str(refusal)
 
     cluster.answer(host, "leave")
     assert cluster.run_until(lambda: host.agent is None, 30.0)
     cluster.start(host)
+    assert len(list(Membership().judge(cluster))) == 3  # It is no longer expelled, so the checker expects it to join.
     join_again(cluster, host)
     assert cluster.deploy(host, app(4)).error is None
