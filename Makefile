@@ -17,6 +17,7 @@ STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
 COMPOSE := build/compose/bin/docker-compose
+NEWEST_COMPOSE := build/newest-compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin
 PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
@@ -72,9 +73,10 @@ quick: lint test ## Run lint, type checks and all quick tests; use this before e
 
 check $(SOAK): export GARY_REQUIRE_ENGINES := 1
 check chaos short-chaos $(SOAK): export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
+check $(SOAK): export GARY_TEST_NEWEST_COMPOSE := $(abspath $(NEWEST_COMPOSE))
 check $(SOAK): export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
 check $(SOAK): export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
-check $(SOAK): $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS)
+check $(SOAK): $(STAMP) $(COMPOSE) $(NEWEST_COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS)
 
 # The bytecode comes first, so that no import writes to the sources while check-caches copies them.
 check: ## Run everything that CI runs; needs root and the packages that .ci/run installs
@@ -272,9 +274,12 @@ $(STAMP): pyproject.toml docs/extending/grpc/pyproject.toml requirements.lock
 LOCK := build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
 	--python build/lock/bin/python --custom-compile-command "make lock" pyproject.toml
 
-# Tests compare Gary with Docker Compose 2, and Debian 12 has version 1.
+# Tests compare Gary with Docker Compose 2 and 5, and Debian 12 has version 1.
 $(COMPOSE):
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/compose) docker-compose=2.40
+
+$(NEWEST_COMPOSE):
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/newest-compose) docker-compose=5.5
 
 # Backups are tested with Debian 12's restic and with a current one. rclone serves S3 and SFTP.
 $(BACKUP_TOOLS):

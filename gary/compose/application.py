@@ -24,6 +24,7 @@ from gary.compose.networks import (
     read_networks,
     with_ingress_networks,
 )
+from gary.compose.pre_start import with_pre_start_jobs
 from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
 from gary.compose.redaction import FileValue
@@ -127,6 +128,7 @@ def read(
         tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _inactive_services(tree.entries, set(active_profiles), service, problems, warn)
+        tree = _with_hooks(chosen, tree, assembly, left_out, renamed)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except InvalidValue as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
@@ -158,6 +160,22 @@ def _warn_once(warn: Warn) -> WarnAt:
             warn(problem(place, reason))
 
     return warn_once
+
+
+def _default_image(app: str, service: str, renamed: Mapping[str, str]) -> str:
+    return f"{app}-{renamed.get(service, service)}".lower()
+
+
+def _with_hooks(
+    app: str, tree: Table, assembly: Assembly, left_out: frozenset[str], renamed: Mapping[str, str]
+) -> Table:
+    tree, owners = with_pre_start_jobs(
+        tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems
+    )
+    for job, owner in owners.items():
+        if lookup := assembly.lookups.get(renamed.get(owner, owner)):
+            assembly.lookups[job] = lookup
+    return tree
 
 
 def _application(
@@ -287,7 +305,7 @@ def _services(
         written_name = renamed.get(name, name)
         service_context = replace(context, lookup=lookups.get(written_name, context.lookup))
         service = read_service(name, entry, service_context)
-        if build := read_build(service, entry, f"{app}-{written_name}", service_context):
+        if build := read_build(service, entry, _default_image(app, name, renamed), service_context):
             builds.append(build)
             service = replace(service, image=build.image)
         found.append(with_original_name_alias(service, written_name))

@@ -89,7 +89,7 @@ class Assembly:
     def _merge_documents(self, documents: Sequence[Table], lookup: Lookup, includers: tuple[Place, ...]) -> Table:
         tree = Table(documents[0].place, {})
         for document in documents:
-            resolved = self._with_included(self._with_extended(document, lookup), lookup, includers)
+            resolved = self._with_extended(self._with_included(document, lookup, includers), lookup)
             tree = merged_tables(cleared(tree, document, self.warn), resolved)
         return tree
 
@@ -112,13 +112,16 @@ class Assembly:
         services = under(document, "services")
         if not isinstance(services, Table):
             return document
-        entries = {
-            name: entry if name.startswith("x-") else Entry(entry.place, self._extended(entry.value, document, lookup))
-            for name, entry in services.entries.items()
-        }
+        entries = dict(services.entries)
+        for name, entry in services.entries.items():
+            if not name.startswith("x-"):
+                entries[name] = Entry(entry.place, self._extended(name, entry.value, document, lookup))
         return with_value(document, "services", replace(services, entries=entries))
 
-    def _extended(self, service: Node, document: Table, lookup: Lookup, chain: tuple[Place, ...] = ()) -> Node:
+    def _extended(
+        self, heir: str, service: Node, document: Table, lookup: Lookup, chain: tuple[Place, ...] = ()
+    ) -> Node:
+        """Return ``service`` with what it extends. ``heir`` names the service at the start of the ``chain``."""
         if not isinstance(service, Table) or "extends" not in service.entries:
             return service
         extends = service.entries["extends"]
@@ -133,10 +136,12 @@ class Assembly:
             raise InvalidValue(
                 options["service"].place, reason, "Name a service of that file, or set extends.file to another file"
             )
+        if "file" not in options and name in self.lookups:
+            self.lookups.setdefault(heir, self.lookups[name])
         own = _without(service, "extends")
         if is_null(base):
             return own
-        inherited = table(self._extended(base, document, lookup, (*chain, extends.place)))
+        inherited = table(self._extended(heir, base, document, lookup, (*chain, extends.place)))
         values, characters = extent(inherited)
         self.problems.count(extends.place, values=values, characters=characters)
         merged = merged_tables(cleared(inherited, own, self.warn, keys.SERVICE), own, keys.SERVICE)
@@ -169,10 +174,10 @@ class Assembly:
             included = keys.supported_entries(
                 self._included(item, lookup, (*includers, item.place)), keys.TOP, self.problems
             )
-            taken = {kind: self._new_resources(kind, included[kind], tree) for kind in _RESOURCES if kind in included}
+            taken = {kind: self._differing(kind, included[kind], tree) for kind in _RESOURCES if kind in included}
             if "x-gary" in included:
                 taken["x-gary"] = included["x-gary"]
-            tree = merged_tables(Table(tree.place, taken), tree)
+            tree = merged_tables(cleared(Table(tree.place, taken), document, self.warn), tree)
         return tree
 
     def _included(self, item: Node, outer: Lookup, includers: tuple[Place, ...]) -> Table:
@@ -192,23 +197,19 @@ class Assembly:
             self.lookups.setdefault(name, lookup)
         return tree
 
-    def _new_resources(self, kind: str, included: Entry, tree: Table) -> Entry:
-        """Return the included services, volumes or other resources that ``tree`` does not define yet.
+    def _differing(self, kind: str, included: Entry, tree: Table) -> Entry:
+        """Return the included services, volumes or other resources, except those that ``tree`` has in the same form.
 
-        A resource that both define must be identical; otherwise an error is recorded.
+        A file may be included on two paths, and a merge with itself would repeat its hooks.
         """
         if is_null(included.value):
             return included
-        known, new = entries_under(tree, kind), {}
-        for name, entry in table(included.value).entries.items():
-            if name not in known:
-                new[name] = entry
-            elif self._comparable(entry.value) != self._comparable(known[name].value):
-                reason = f"conflicts with the definition included from {entry.place.file}:{entry.place.line}"
-                empty = " (a renamed volume starts empty)" if kind == "volumes" else ""
-                self.problems.add(
-                    known[name].place, reason, f"Change it in an override file, or rename one of the two{empty}"
-                )
+        known = entries_under(tree, kind)
+        new = {
+            name: entry
+            for name, entry in table(included.value).entries.items()
+            if name not in known or self._comparable(entry.value) != self._comparable(known[name].value)
+        }
         return Entry(included.place, Table(included.value.place, new))
 
     def _comparable(self, node: Node, key: str = "") -> object:

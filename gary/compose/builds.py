@@ -157,12 +157,12 @@ def in_build_order(builds: Sequence[Build], services: Sequence[Service], problem
 
 def _default_image(name: str, place: Place, problems: Problems) -> str:
     try:
-        values.image(name.lower())
+        values.image(name)
     except ValueError:
         problems.add_conflict(
             place, f"the default image name {name!r} is not a valid image reference", "Set image explicitly"
         )
-    return name.lower()
+    return name
 
 
 def _secret(node: Node, service_context: ServiceContext) -> tuple[str, Declared]:
@@ -229,6 +229,7 @@ def _options(service_context: ServiceContext) -> Mapping[str, tuple[str, Callabl
         "labels": ("--label", lambda node: ["=".join(pair) for pair in sorted_pairs(node, problems)]),
         "network": ("--network", single),
         "no_cache": ("--no-cache", switch(None)),
+        "no_cache_filter": ("--no-cache-filter", lambda node: single(node) if isinstance(node, Text) else each(node)),
         "privileged": ("--allow", switch("security.insecure")),
         "provenance": ("--provenance", single),
         "pull": ("--pull", switch(None)),

@@ -89,6 +89,7 @@ INCLUDE: Final = "include[]"
 EXTENDS: Final = "services.*.extends"
 MOUNT_VOLUME: Final = "services.*.volumes[].volume"
 HOOK: Final = "services.*.post_start[]"
+PRE_START: Final = "services.*.pre_start[]"
 BLKIO: Final = "services.*.blkio_config"
 HEALTHCHECK: Final = "services.*.healthcheck"
 DEPENDENCY: Final = "services.*.depends_on.*"
@@ -135,7 +136,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "configs": Supported("Like `secrets`, but mounted from disk."),
         "include": Supported(
-            "Other Compose files, whose services, volumes and networks become part of this application."
+            "Other Compose files, whose services, volumes and networks become part of this application. The "
+            "including file overrides them."
         ),
         "models": Rejected("models are not supported: Gary only runs containers", "Run the model as a service"),
     },
@@ -391,7 +393,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "develop": Supported("Ignored: it configures `docker compose watch`."),
         "device_cgroup_rules": Supported(""),
-        "extends": Supported("Copies the settings of another service, from this file or from another one."),
+        "extends": Supported("Copies the settings of another service, from this file, an included one or `file`."),
         "external_links": Rejected(
             "cannot link to containers of other applications, which may run on any node",
             "Put both services in a network with the same name, and use the service name",
@@ -407,6 +409,11 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "platform": Supported("Uses the image for this platform, and runs the service on nodes of this platform."),
         "post_start": Supported(
             "Commands that run after each start, with a timeout of two minutes. If one fails, the start fails."
+        ),
+        "pre_start": Supported(
+            "Containers that must succeed, one after another, before the service starts. Each becomes a "
+            "[job](../concepts.md#jobs) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
+            "named volumes and bind mounts. It runs again when these, its image or the hook change."
         ),
         "pre_stop": Supported(
             "Commands that run before Gary stops a container, within `stop_grace_period`. The container is stopped "
@@ -441,7 +448,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Only the listed platforms that some node can run are built. Default: the platforms of the nodes."
         ),
         "additional_contexts": Supported("Needs buildx and an engine newer than Docker 20.10."),
-        **dict.fromkeys(("cache_to", "entitlements", "privileged", "ssh"), Supported("Needs buildx.")),
+        **dict.fromkeys(
+            ("cache_to", "entitlements", "no_cache_filter", "privileged", "ssh"), Supported("Needs buildx.")
+        ),
         **dict.fromkeys(
             ("provenance", "sbom"), Supported("Needs buildx. Attestations stay in the engine that built the image.")
         ),
@@ -464,6 +473,15 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "privileged": Supported(""),
         "working_dir": Supported(""),
         "environment": Supported(""),
+    },
+    PRE_START: {
+        "image": Supported("Default: the service's image."),
+        **dict.fromkeys(("command", "user", "working_dir"), Supported("Default: that of the image.")),
+        "privileged": Supported(""),
+        "environment": Supported("Added to the service's variables."),
+        "per_replica": Supported(
+            "Only `false` is supported, as in Compose. A global service's hook runs on each node."
+        ),
     },
     BLKIO: _passed_on("blkio_config"),
     LOGGING: {

@@ -48,6 +48,7 @@ _TITLES: Final = {
     keys.EXTENDS: "extends",
     keys.MOUNT_VOLUME: "Volume mount options",
     keys.HOOK: "post_start and pre_stop",
+    keys.PRE_START: "pre_start",
     keys.BLKIO: "blkio_config",
 }
 

@@ -63,6 +63,13 @@ def docker_compose() -> str:
     return found
 
 
+def newest_compose() -> str:
+    """Like ``docker_compose``, for the version that a new installation of Docker has."""
+    found = os.environ.get("GARY_TEST_NEWEST_COMPOSE", "")
+    _require("" if found else "GARY_TEST_NEWEST_COMPOSE is not set to the path of Docker Compose 5")
+    return found
+
+
 def backup_tools() -> Path:
     """Return the directory with a current restic and rclone. Skip or fail the test unless backups can be made."""
     _require("" if os.geteuid() == 0 else "backups need root")

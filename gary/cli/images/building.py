@@ -26,7 +26,9 @@ from gary.core.host.capabilities import Capabilities
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
-_BUILDX_ONLY_KEYS: Final = frozenset({"cache_to", "entitlements", "privileged", "provenance", "sbom", "ssh"})
+_BUILDX_ONLY_KEYS: Final = frozenset(
+    {"cache_to", "entitlements", "no_cache_filter", "privileged", "provenance", "sbom", "ssh"}
+)
 _SECRET_VARIABLE: Final = "GARY_BUILD_SECRET_"
 """The prefix of the environment variables that pass build secrets. Arguments would be visible to every user."""
 _LINES_KEPT: Final = 40

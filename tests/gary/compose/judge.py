@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from gary.spec import Service, Spec
-from tests.engines.requirement import docker_compose
+from tests.engines.requirement import docker_compose, newest_compose
 
 
 def write(directory: Path, files: Mapping[str, str]) -> None:
@@ -18,14 +18,21 @@ def write(directory: Path, files: Mapping[str, str]) -> None:
         (directory / name).write_text(text, "utf-8")
 
 
-def config(directory: Path, *arguments: str, environment: Mapping[str, str] = {}) -> Any:
-    """Run ``docker compose config`` in ``directory`` and return the parsed project."""
-    command = [docker_compose(), *arguments, "config", "--format", "json"]
-    variables = {"HOME": str(directory), **environment}
-    done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    # Compose prints a valid Compose file, so each "$" is escaped as "$$".
-    return json.loads(done.stdout.replace("$$", "$"))
+def config(directory: Path, *arguments: str, environment: Mapping[str, str] = {}, is_new: bool = False) -> Any:
+    """Run ``docker compose config`` in ``directory`` and return the parsed project.
+
+    Compose 2 and 5 must agree on it, unless it ``is_new`` in Compose 5.
+    """
+    projects = []
+    for program in [newest_compose()] if is_new else [docker_compose(), newest_compose()]:
+        command = [program, *arguments, "config", "--format", "json"]
+        variables = {"HOME": str(directory), **environment}
+        done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        # Compose prints a valid Compose file, so each "$" is escaped as "$$".
+        projects.append(json.loads(done.stdout.replace("$$", "$")))
+    assert theirs(projects[0]) == theirs(projects[-1])
+    return projects[0]
 
 
 def ours(spec: Spec) -> dict[str, Any]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -12,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gary.compose import load
-from tests.engines.requirement import docker_compose
+from tests.gary.compose.judge import config
 
 OUTSIDE = {"A": "outer", "EMPTY": ""}
 SERVICE = "name: shop\nservices:\n  web:\n    image: x\n"
@@ -29,13 +27,9 @@ def both(service: str, files: dict[str, str], encoding: str = "utf-8") -> tuple[
         file.write_text(SERVICE + service, encoding)
         for name, text in files.items():
             file.with_name(name).write_text(text)
-        command = [docker_compose(), "--file", file, "config", "--format", "json"]
-        done = subprocess.run(command, env={**OUTSIDE, "HOME": directory}, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
-        theirs = json.loads(done.stdout)["services"]["web"]["environment"]
+        theirs = config(Path(directory), environment=OUTSIDE)["services"]["web"]["environment"]
         ours = dict(load(file, OUTSIDE).services[0].environment)
-    # Compose prints a valid Compose file, so each "$" is escaped as "$$".
-    return ours, {name: value.replace("$$", "$") for name, value in theirs.items() if value is not None}
+    return ours, {name: value for name, value in theirs.items() if value is not None}
 
 
 def test_passwords_colours_and_unusual_names_are_read_as_compose_reads_them() -> None:

@@ -24,12 +24,14 @@ def test_every_build_key_is_passed_to_docker_and_a_base_image_is_built_first() -
     _, build = application("""web: {build: {
         context: web, dockerfile: other, args: [A=b, GIVEN, UNSET], cache_from: [c], cache_to: [d], isolation: default,
         entitlements: [network.host], extra_hosts: {h: 10.0.0.1}, labels: {l: m}, network: host, no_cache: true,
+        no_cache_filter: [s, t],
         privileged: true, provenance: mode=max, pull: true, sbom: true, shm_size: 1k, ssh: [default, k=key], tags: [t],
         target: last, ulimits: {nofile: 9}, additional_contexts: {a: ../a, b: 'service:z'}}}, z: {build: .}""").builds
     assert " ".join(command(build, "linux/arm64", "shop-web", {"z": "shop-z"}, has_buildx=True)) == (
         "docker buildx build --load --platform=linux/arm64 --tag=shop-web --file=/shop/web/other --build-arg=A=b "
         "--build-arg=GIVEN=1 --cache-from=c --cache-to=d --allow=network.host --add-host=h:10.0.0.1 --label=l=m "
-        "--network=host --no-cache --allow=security.insecure --provenance=mode=max --pull --sbom=true --shm-size=1024 "
+        "--network=host --no-cache --no-cache-filter=s --no-cache-filter=t "
+        "--allow=security.insecure --provenance=mode=max --pull --sbom=true --shm-size=1024 "
         "--ssh=default --ssh=k=/shop/key --tag=t --target=last --ulimit=nofile=9:9 --build-context=a=/a "
         "--build-context=b=docker-image://shop-z /shop/web"
     )

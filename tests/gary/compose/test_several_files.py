@@ -40,10 +40,10 @@ LAYER = st.fixed_dictionaries(
 ).map(lambda keys: "".join(f", {key}: {value}" for key, value in keys.items()))
 
 
-def assert_same_as_compose(directory: Path, files: dict[str, str], *named: str) -> None:
+def assert_same_as_compose(directory: Path, files: dict[str, str], *named: str, is_new: bool = False) -> None:
     write(directory, files)
     spec = read([Source(directory / name) for name in named], lambda name: None).spec
-    assert ours(spec) == theirs(config(directory, *(f"--file={name}" for name in named)))
+    assert ours(spec) == theirs(config(directory, *(f"--file={name}" for name in named), is_new=is_new))
 
 
 def test_paths_in_an_override_are_relative_to_the_first_file(tmp_path: Path) -> None:
@@ -81,6 +81,28 @@ def test_an_included_file_has_its_own_directory_and_variables(tmp_path: Path) ->
         "other": "B=other",
     }
     assert_same_as_compose(tmp_path, files, "a.yaml", "over.yaml")
+
+
+def test_the_including_file_overrides_and_extends_included_services(tmp_path: Path) -> None:
+    own = """
+services:
+  b: {user: top, volumes: ['./more:/more'], labels: !reset null, environment: {D: top}}
+  two: {extends: b, ports: ['80:80']}
+  three: {extends: two, ports: !reset null}
+"""
+    files = {
+        "a.yaml": f"include: [sub/b.yaml]{own}",
+        "sub/b.yaml": f"services: {{b: {{{PATHS}, user: sub, labels: [a=1], environment: [B, D=sub]}}}}",
+        "sub/.env": "B=sub",
+        "sub/vars": "C=1",
+    }
+    assert_same_as_compose(tmp_path, files, "a.yaml", is_new=True)
+
+
+def test_a_file_that_is_included_twice_has_its_hooks_once(tmp_path: Path) -> None:
+    hooked = "services: {c: {image: x, post_start: [command: a]}}"
+    write(tmp_path, {"a": "name: app\ninclude: [b, c]", "b": "include: [c]", "c": hooked})
+    assert len(load(tmp_path / "a", {}).services[0].post_start) == 1
 
 
 def test_a_default_may_have_braces_and_a_line_two_variables(tmp_path: Path) -> None:
@@ -148,7 +170,6 @@ def test_a_reset_without_effect_causes_a_warning() -> None:
         ("\ninclude: [none]", "", "a:2", "none cannot be read"),
         ("include: ['oci://example.org/app']", "", "a:1", "remote Compose files are not supported"),
         ("include: [{path: []}]", "", "a:1", "files to include is empty"),
-        ("include: [b]\nservices: {web: {image: x}}", "services: {web: {image: y}}", "a:2", "/b:1"),
         ("services: {web: {extends: {file: b, service: s}}}", "\nservices: {s: {image: a b}}", "b:2", "a b"),
         ("services: {web: {extends: {file: b, service: s}}}", "services: {}", "a:1", "/b does not define"),
         ("services: {web: {extends: {file: b}}}", "", "a:1", "missing required key service"),

@@ -1,0 +1,91 @@
+"""Rewrite each ``pre_start`` hook as a job that its service waits for. Nodes then need to know nothing about hooks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from gary.compose import keys, values
+from gary.compose.errors import InvalidValue, Place, Problems
+from gary.compose.merge import merged_tables
+from gary.compose.readers import is_null, parsed, read_list, table
+from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
+
+_OF_SERVICE: Final = (
+    "environment",
+    "env_file",
+    "volumes",
+    "volumes_from",
+    "secrets",
+    "configs",
+    "network_mode",
+    "depends_on",
+)
+_OF_IMAGE: Final = ("image", "platform", "pull_policy")
+_OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data", "exclude_data")
+"""The keys of ``x-gary`` on which services that share their data must agree."""
+
+
+def with_pre_start_jobs(
+    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems
+) -> tuple[Table, dict[str, str]]:
+    """Return ``tree`` with a service for each hook, and a map from each new service to the one that has the hook.
+
+    ``default_image(service)`` names the image of a service that has ``build`` but no ``image``.
+    """
+    written = under(tree, "services")
+    if not isinstance(written, Table):
+        return tree, {}
+    services, owners = dict(written.entries), {}
+    for name, entry in written.entries.items():
+        service, listed = entry.value, under(entry.value, "pre_start")
+        if listed is None or is_null(listed) or name in left_out or name.startswith("x-"):
+            continue
+        assert isinstance(service, Table)
+        previous = ""
+        for number, hook in enumerate(problems.read(lambda node: read_list(node, problems, table), listed, ()), 1):
+            if (job_name := f"{name}-pre-start-{number}") in services:
+                raise InvalidValue(hook.place, f"this hook becomes the job {job_name}", "Rename the other service")
+            job = _after(previous, _job(service, hook, default_image(name), problems))
+            size, characters = extent(job)
+            problems.count(hook.place, values=size, characters=characters)
+            services[job_name], owners[job_name], previous = Entry(hook.place, job), name, job_name
+        services[name] = replace(entry, value=_after(previous, service))
+    return with_value(tree, "services", replace(written, entries=services)), owners
+
+
+def _after(job_name: str, service: Table) -> Table:
+    place = service.place
+    condition = _table(place, {"condition": Text(place, "service_completed_successfully")})
+    waiting = _table(place, {"depends_on": _table(place, {job_name: condition})})
+    return merged_tables(service, waiting, keys.SERVICE) if job_name else service
+
+
+def _job(service: Table, hook: Table, built_image: str, problems: Problems) -> Table:
+    """Like Compose, give the hook the service's variables, mounts and networks, but not its user or entrypoint."""
+    own, place = keys.supported_entries(hook, keys.PRE_START, problems), hook.place
+    if (each := own.pop("per_replica", None)) and problems.read(parsed(values.flag), each.value, False):
+        problems.add(each.place, "a hook cannot run for each replica, as in Compose", "Remove per_replica")
+    inherited = _only(service, _OF_SERVICE) | {"x-gary": _table(place, _only(under(service, "x-gary"), _OF_DATA))}
+    if "image" not in own:
+        inherited |= {"image": Text(place, built_image)} if "build" in service.entries else {}
+        inherited |= _only(service, _OF_IMAGE)
+    if (networks := under(service, "networks")) is not None:  # Aliases and a fixed address belong to the service.
+        is_long = isinstance(networks, Table)
+        names = (Text(each.place, name) for name, each in entries_under(service, "networks").items())
+        inherited["networks"] = Items(networks.place, tuple(names)) if is_long else networks
+    deploy = {"placement": _table(place, _only(under(service, "deploy", "placement"), ["constraints"]))}
+    mode = under(service, "deploy", "mode")
+    is_global = isinstance(mode, Text) and mode.text.startswith("global")
+    inherited["deploy"] = _table(place, {**deploy, "mode": Text(place, "global")} if is_global else deploy)
+    return merged_tables(_table(place, inherited), Table(place, own), keys.SERVICE)
+
+
+def _only(node: Node | None, wanted: Iterable[str]) -> dict[str, Node]:
+    entries = node.entries if isinstance(node, Table) else {}
+    return {key: entries[key].value for key in wanted if key in entries}
+
+
+def _table(place: Place, nodes: Mapping[str, Node]) -> Table:
+    return Table(place, {key: Entry(node.place, node) for key, node in nodes.items()})
