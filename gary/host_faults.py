@@ -89,6 +89,8 @@ class Overload(Enum):
         "the host is out of memory",
         "find the largest containers with 'docker stats', and give them a mem_limit, move one away, or add memory",
     )
+    MEMORY_FALLING = (66, "the host's free memory is falling fast", "")
+    """Only a forecast, which is not reported. It reaches the peers while the host can still send."""
     DISK_SATURATED = (
         65,
         "the disk is saturated",

@@ -30,6 +30,7 @@ ENTRIES_MAX = 64
 """The maximum number of ingress nodes. Each must be a member of the deployment, and a document allows 128 members."""
 FORGOTTEN_MAX = 10_000
 """The maximum number of nodes whose downtime is still tracked after gossip has forgotten them."""
+_FORECAST: Final = Overload.MEMORY_FALLING
 
 
 class NodeChange(Enum):
@@ -103,6 +104,7 @@ class Cluster:
         self._profiles: Layered[NodeId, Profile] = Layered()
         self._draining: frozenset[NodeId] = frozenset()
         self._vote_only: frozenset[NodeId] = frozenset()
+        self._published_overloads: dict[NodeId, tuple[Overload, ...]] = {}
         self._unnamed: set[NodeId] = set()
         self._owners: dict[DeploymentId, set[NodeId]] = {}
         self._older: frozenset[NodeId] = frozenset()
@@ -206,12 +208,17 @@ class Cluster:
             self.faults = {each: found for each, found in {**self.faults, node: faults}.items() if found}
             self.unreachable = {each: found for each, found in {**self.unreachable, node: unreachable}.items() if found}
 
-    def _update_overloads(self, node: NodeId, overloads: tuple[Overload, ...]) -> None:
+    def _update_overloads(self, node: NodeId, published: tuple[Overload, ...]) -> None:
+        if published == self._published_overloads.get(node, ()):
+            return
+        self._published_overloads.pop(node, None)
+        self._published_overloads |= {node: published} if published else {}
+        # A host without memory can be silent for seconds although its agent runs.
+        self._swim.expect_delays(node, is_slow=Overload.OUT_OF_MEMORY in published or _FORECAST in published)
+        overloads = tuple(each for each in published if each is not _FORECAST)
         if overloads != (before := self.overloads.get(node, ())):
             self.revision += 1
             self.overloads = {each: found for each, found in {**self.overloads, node: overloads}.items() if found}
-            # A host without memory can be silent for seconds although its agent runs.
-            self._swim.expect_delays(node, is_slow=Overload.OUT_OF_MEMORY in overloads)
             for new in (each for each in overloads if each not in before):
                 self._log_event("condition", f"node {self.display_name(node)}: {new.cause}; on that host, {new.fix}")
 

@@ -543,6 +543,8 @@ class Daemon:
 
     def _timer(self, timer: Timer) -> None:
         self._stalls.note_timer(self._timers.pop(timer.token).when(), self._loop.time())
+        if self._io.resources.memory.is_falling(self._loop.time()):
+            self._report_overload(Overload.MEMORY_FALLING)
         assert self._agent is not None
         self._perform(self._agent.timer(timer, self._loop.time()))
 

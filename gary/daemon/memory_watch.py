@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 from collections.abc import Callable, Collection, Mapping
 
@@ -14,7 +15,17 @@ from gary.host_faults import Overload
 from gary.runtime.base import ContainerRuntime, LocalRuntime
 from gary.runtime.container_memory import VICTIM_SCORE, oom_score, replace_oom_score, used_by_container
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.host_memory import MemoryPressure, host_memory, memory_pressure
+from gary.runtime.host_memory import (
+    HostMemory,
+    MemoryPressure,
+    available_now,
+    host_memory,
+    is_running_out,
+    memory_pressure,
+)
+
+TREND_S = 0.75
+"""The least time between two readings for the forecast."""
 
 _log = logging.getLogger("gary")
 
@@ -25,6 +36,9 @@ class MemoryWatch:
         self._is_due = asyncio.Event()
         self._was_delayed = False
         self._original_scores: dict[str, int] = {}
+        self._host: HostMemory | None = None
+        self._reading = -math.inf, 0
+        """When ``is_falling`` last read the available bytes, and those."""
 
     def check(self) -> None:
         """Measure again soon."""
@@ -34,6 +48,19 @@ class MemoryWatch:
         """Measure now, because peers must learn of an overload before it silences the agent."""
         self._was_delayed = True
         self.check()
+
+    def is_falling(self, now: float) -> bool:
+        """Whether the memory will run out within seconds. After the first stall, a warning may come too late."""
+        read_at, before = self._reading
+        if self._host is None or now < read_at + TREND_S:
+            return False
+        try:
+            self._reading = now, available_now(self._host)
+        except (OSError, ValueError):
+            self._host = None
+            self.check()  # That finds the limit again, or logs the error.
+            return False
+        return is_running_out(before, self._reading[1], now - read_at)
 
     async def run(self, report: Callable[[MemorySample | None], None], overloaded: Callable[[Overload], None]) -> None:
         """Report a sample now and after each ``check``, or None if the host cannot be measured."""
@@ -45,7 +72,7 @@ class MemoryWatch:
                 raised, pids = set(self._original_scores), await self._pids()
                 for id in raised - pids.keys():
                     self._original_scores.pop(id, None)
-                sample, pressure = await asyncio.to_thread(_sample, pids)
+                sample, self._host, pressure = await asyncio.to_thread(_sample, pids)
             except (OSError, ValueError, RuntimeFailure) as error:
                 sample = None
                 if not has_failed:
@@ -83,7 +110,8 @@ class MemoryWatch:
         return pids
 
 
-def _sample(pids: Mapping[str, int]) -> tuple[MemorySample, MemoryPressure]:
+def _sample(pids: Mapping[str, int]) -> tuple[MemorySample, HostMemory, MemoryPressure]:
     # In this order, what a container allocates between the two readings counts twice instead of not at all.
     containers, host = used_by_container(pids), host_memory()
-    return MemorySample(host.total_bytes, host.available_bytes, host.free_swap_bytes, containers), memory_pressure(host)
+    sample = MemorySample(host.total_bytes, host.available_bytes, host.free_swap_bytes, containers)
+    return sample, host, memory_pressure(host)

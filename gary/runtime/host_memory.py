@@ -19,6 +19,8 @@ from gary.runtime.kernel_files import read_kernel_file
 AVAILABLE_SHARE_MIN = 0.03
 THRASHING_SHARE = 0.15
 """The code of running programs counts as available memory. Below this share, the kernel may be evicting it."""
+FORECAST_S = 4.0
+"""Memory that would be used up within this time is running out. An agent's timers fire at least twice in it."""
 PROC = Path("/proc")
 CGROUPS = Path("/sys/fs/cgroup")
 _LIMIT_FILES = ("memory.max", "memory.limit_in_bytes")
@@ -63,6 +65,17 @@ def host_memory(proc: Path = PROC, cgroups: Path = CGROUPS) -> HostMemory:
     total, limiting = min(limits)
     available = min(available, *(limit - used_bytes(cgroup) for limit, cgroup in limits))
     return HostMemory(total, max(0, available), Path(limiting))
+
+
+def available_now(memory: HostMemory, proc: Path = PROC) -> int:
+    """Read ``available_bytes`` again. It is much cheaper than ``host_memory``, which looks for the limit."""
+    if memory.cgroup is not None:
+        return max(0, memory.total_bytes - used_bytes(str(memory.cgroup)))
+    return 1024 * sum(_numbers(f"{proc}/meminfo", "MemAvailable:").values())
+
+
+def is_running_out(before_bytes: int, available_bytes: int, elapsed_s: float) -> bool:
+    return available_bytes < (before_bytes - available_bytes) / elapsed_s * FORECAST_S
 
 
 def memory_pressure(memory: HostMemory, proc: Path = PROC) -> MemoryPressure:

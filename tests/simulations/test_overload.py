@@ -57,10 +57,21 @@ def test_one_slow_write_sends_no_message_unless_the_host_then_stops_answering():
     assert phone.during(60.0) == ["n2 is not responding; its last report was that the disk is saturated"]
 
 
-def test_peers_wait_longer_for_a_host_that_is_out_of_memory_but_still_notice_its_death():
+def test_falling_memory_is_not_reported_and_soon_no_longer_delays_the_news_of_a_death():
+    phone = Phone(cluster := settled(cluster_of(3, 1), spec := app(3)))
+    first, _, slow = cluster.hosts
+    overload(cluster, Overload.MEMORY_FALLING)
+    assert cluster.answer(first, "status", {"app": spec.name})["other_problems"] == []
+    assert phone.during(15.0) == []
+    cluster.pause(slow)
+    assert cluster.run_until(lambda: slow.node not in first.agent.alive, 6.0)
+
+
+@pytest.mark.parametrize("kind", [Overload.OUT_OF_MEMORY, Overload.MEMORY_FALLING])
+def test_peers_wait_longer_for_a_host_that_is_out_of_memory_but_still_notice_its_death(kind):
     cluster = cluster_of(3, 1)
     first, _, slow = cluster.hosts
-    overload(cluster, Overload.OUT_OF_MEMORY)
+    overload(cluster, kind)
     cluster.pause(slow)
     assert not cluster.run_until(lambda: slow.node not in first.agent.alive, 9.0)
     assert cluster.run_until(lambda: slow.node not in first.agent.alive, 9.0)

@@ -24,6 +24,8 @@ LASTING_S = 5.0
 """A replica moves only after its host's fault has been known for this long."""
 OVERLOAD_S = 60.0
 """How long an overload stays published after its last sign."""
+FORECAST_S = 15.0
+"""The same for ``MEMORY_FALLING``. It is short, because peers would notice the host's death later meanwhile."""
 MOVES_AT_ONCE = 10
 MOVE_INTERVAL_S = 0.5
 
@@ -112,7 +114,8 @@ class Conditions:
             self._publish()
 
         self._clock.forget(self._overload_timers.get(overload, 0))
-        self._overload_timers[overload] = self._clock.after(OVERLOAD_S, end)
+        lasts_s = FORECAST_S if overload is Overload.MEMORY_FALLING else OVERLOAD_S
+        self._overload_timers[overload] = self._clock.after(lasts_s, end)
         self._publish()
 
     def report_paths(self, paths: PathReport) -> None:
