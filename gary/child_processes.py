@@ -17,6 +17,7 @@ import contextlib
 import hashlib
 import logging
 import os
+import re
 import signal
 import socket
 import sys
@@ -42,6 +43,7 @@ _LENGTH_SIZE_BYTES: Final = 4
 _COUNTERS_SIZE_BYTES: Final = 4096
 _TIMEOUT_S: Final = 10.0
 _RESTART_INTERVAL_S: Final = 1.0
+_DELETED_CODE: Final = re.compile(rb"^\S+ r-xp .* /(?!memfd:).* \(deleted\)$", re.MULTILINE)
 
 
 async def start_module(
@@ -153,12 +155,12 @@ class ServerSupervisor(ABC):
         asyncio.get_running_loop().add_reader(self._connection, self._exited)
 
     async def _adopt(self) -> None:
-        """Take over the files of an earlier agent's server, or create them. Shut down a server of another build."""
+        """Take over the files of an earlier agent's server, or create them. Shut down an outdated server."""
         self._connection, self._is_foreign = await self._connect(), False
         if self._connection is not None:
             greeting, files = await self._read_greeting()
             self._hold(files)
-            if _build().encode() not in greeting:
+            if _build().encode() not in greeting or _has_outdated_library(self._pid):
                 self._is_foreign = self._frame is None
                 if not self._is_foreign:
                     await self._request(b"")
@@ -297,6 +299,13 @@ def connect_to(address: str) -> socket.socket | None:
 def _build() -> str:
     """Return the build id of servers. It changes with the Python version, and whenever Gary is installed again."""
     return hashlib.sha256(repr((sys.version, PinnedCode.current().stamps())).encode()).hexdigest()[:16]
+
+
+def _has_outdated_library(pid: int) -> bool:
+    """Whether the process runs code that an update has replaced. needrestart restarts Gary's unit until none does."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # It is gone, or not visible.
+        return bool(_DELETED_CODE.search(Path(f"/proc/{pid}/maps").read_bytes()))
+    return False
 
 
 def _is_open(connection: socket.socket) -> bool:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
 from gary.daemon.write_check import write_error
+from gary.engine import engine_directories
 from gary.host_faults import HostFault
 from gary.runtime.base import CheckedRuntime
 from gary.runtime.errors import EngineUnavailable
@@ -85,7 +86,7 @@ class HostWatch:
         is_due = self._rounds % ROUNDS_PER_WRITE == 0 or self._errors.get(HostFault.DATA_UNWRITABLE)
         if is_due and not self._is_writing and self._runtime.data_root:
             self._is_writing = True
-            self._spawn(self._write(Path(self._runtime.data_root)))
+            self._spawn(self._write(self._runtime.data_root))
 
     def _found(self, fault: HostFault, error: str) -> None:
         if error != self._errors.get(fault, ""):
@@ -106,22 +107,23 @@ class HostWatch:
             self._is_pinging = False
         self._found(HostFault.ENGINE_NOT_RESPONDING, "")
 
-    async def _write(self, root: Path) -> None:
+    async def _write(self, root: str) -> None:
         found, result = partial(self._found, HostFault.DATA_UNWRITABLE), Future[str]()
-        directories = root, root / "volumes", self._stores_dir
         result.set_running_or_notify_cancel()
         # A thread of a pool would keep the agent from exiting while the disk hangs.
-        threading.Thread(target=lambda: result.set_result(_first_write_error(directories)), daemon=True).start()
+        threading.Thread(
+            target=lambda: result.set_result(_first_write_error(root, self._stores_dir)), daemon=True
+        ).start()
         hangs = partial(found, f"a write has not finished in {WRITE_S_MAX:g} s")
         with if_overdue(WRITE_S_MAX, hangs), self._timing_write():
             found(await asyncio.wrap_future(result))
         self._is_writing = False
 
 
-def _first_write_error(directories: Iterable[Path]) -> str:
+def _first_write_error(data_root: str, stores_dir: Path) -> str:
     """Test each file system once."""
     by_device: dict[object, Path] = {}
-    for directory in directories:
+    for directory in (*engine_directories(data_root), Path(data_root, "volumes"), stores_dir):
         try:
             by_device.setdefault(directory.stat().st_dev, directory)
         except OSError:

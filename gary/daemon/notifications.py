@@ -15,6 +15,7 @@ from gary.child_processes import start_module
 from gary.core.io.io_requests import IoFailure
 from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, MeasureDisks, SendMessage
 from gary.daemon.io_failures import fails_with
+from gary.engine import engine_directories
 from gary.runtime.base import CheckedRuntime, ContainerRuntime
 
 PROCESSES_MAX = 16
@@ -49,7 +50,8 @@ class Notifications:
     @fails_with(OSError)
     async def measure_disks(self, request: MeasureDisks) -> list[DiskSpace]:
         roots = (each.data_root for each in self._runtimes.values() if isinstance(each, CheckedRuntime))
-        return await asyncio.to_thread(_measure, [self._state_dir, *map(Path, filter(None, roots))])
+        directories = (directory for root in filter(None, roots) for directory in engine_directories(root))
+        return await asyncio.to_thread(lambda: _measure([self._state_dir, *directories]))
 
     async def _run(self, job: Mapping[str, object]) -> str | IoFailure:
         """Return the notifier's error, or an empty string. Its stderr is dropped, because it may contain the URL."""

@@ -8,6 +8,13 @@ SYSTEM_CONTAINERD: Final = Path("/var/lib/containerd")
 """Where the images are if Docker uses the system's containerd."""
 
 
+def engine_directories(data_root: str) -> tuple[Path, ...]:
+    """Return the directories in which the engine that reports ``data_root`` stores images and containers."""
+    root = Path(data_root)
+    is_self_contained = any(os.access(root / name, os.F_OK) for name in ("containerd/daemon", "overlay-containers"))
+    return (root,) if is_self_contained else (root, SYSTEM_CONTAINERD)  # The second name is Podman's.
+
+
 def socket_identity(url: str) -> str:
     """Return a string that is equal for two URLs only if they lead to the same Unix socket, or "" for none."""
     path = Path(url.removeprefix("unix://"))

@@ -7,9 +7,8 @@ can be empty, and loading the image again does not replace them.
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
-from gary.engine import SYSTEM_CONTAINERD
+from gary.engine import engine_directories
 from gary.syscalls import syncfs
 
 
@@ -17,9 +16,7 @@ def sync_images(data_root: str) -> None:
     """Sync the file systems with the images of the engine that reports ``data_root``. Raises ``OSError``."""
     if not os.access(data_root, os.F_OK):
         return  # The engine runs on another host or in a virtual machine.
-    root = Path(data_root)
-    has_own_containerd = os.access(root / "containerd/daemon", os.F_OK)
-    for directory in (root,) if has_own_containerd else (root, SYSTEM_CONTAINERD):
+    for directory in engine_directories(data_root):
         # Only root may open these directories. A parent is usually on the same file system.
         readable = next(each for each in (directory, *directory.parents) if os.access(each, os.R_OK))
         descriptor = os.open(readable, os.O_RDONLY | os.O_DIRECTORY)

@@ -178,7 +178,7 @@ class Engine(EngineApi):
         and refers to the blobs of another image with those layers. Returns None if no other image has them.
         """
         with self._copy_lock:
-            # The engine reports diff IDs only for complete images, and a manifest without layers counts as complete.
+            # Docker 28 reports diff IDs only for complete images, and a manifest without layers counts as complete.
             if (probe := self._load_manifest(manifest["config"], [])) is None:
                 return None
             self._remove_if_untagged(probe)
@@ -231,8 +231,8 @@ class Engine(EngineApi):
         base = self._blobs_for(layers[:present], self._summary_from_files)
         if len(base) == present:
             self._load_archive(image, archives.archive_on(base, name, configuration, layer))
-            # The engine accepts an image whose base was removed meanwhile, but reports no diff IDs for it.
-            if self._layers_of(name) == layers:
+            # The engine accepts an image whose base was removed meanwhile. Docker 29 even lists all its layers.
+            if (summary := self._summary_from_files(self.inspect(name) or {})) and summary.ids:
                 return
             self.send("DELETE", f"/images/{name}")
         raise EngineError(f"cannot load image {image.name}: its base layers were removed from the container engine")

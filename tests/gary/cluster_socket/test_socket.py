@@ -225,6 +225,17 @@ def test_the_socket_stays_the_same_through_a_new_agent_a_new_version_and_a_kille
     assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
 
 
+def test_a_new_agent_replaces_a_server_whose_library_was_updated(host, monkeypatch, tmp_path):
+    library = shutil.copy(re.search(r"/\S+/libm\.so\S*", Path("/proc/self/maps").read_text())[0], tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setenv("LD_PRELOAD", library)
+        identity, first = host.serve(listing(web("1"))), host.server_pid()
+    Path(library).unlink()
+    host.restart_agent()
+    assert (host.serve(listing(web("1"))), host.names()) == (identity, ["/shop-web-1"])
+    assert host.server_pid() != first
+
+
 @pytest.mark.long
 def test_the_socket_stays_the_same_through_an_upgrade_from_0_14_and_a_downgrade(host, tmp_path):
     command = ["git", "archive", "--output", tmp_path / "old.zip", read("0.14.0")[0], "gary"]

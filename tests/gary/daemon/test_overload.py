@@ -3,15 +3,18 @@
 import asyncio
 import subprocess
 import sys
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from gary.daemon import memory_watch, slow_checks
+from gary import engine
+from gary.daemon import host_watch, memory_watch, slow_checks
 from gary.daemon.loop_stalls import LoopStalls
 from gary.data.snapshots import WriteCheck
-from gary.host_faults import Overload
+from gary.host_faults import HostFault, Overload
 from gary.runtime.docker import DockerRuntime
-from gary.runtime.host_memory import MemoryPressure, host_memory, memory_pressure
+from gary.runtime.host_memory import MemoryPressure, available_now, host_memory, memory_pressure
 
 CHILDREN = """
 import asyncio, subprocess
@@ -83,6 +86,45 @@ async def test_a_late_timer_reveals_thrashing_before_the_first_kill(
         await samples.get()
         running.cancel()
     assert overloads == found
+
+
+@pytest.mark.parametrize(
+    ("available_kb", "expected"),
+    [([800, 700, 600, 500, 350], [False] * 4 + [True]), ([50, 45, 45, 60, 55], [False] * 5)],
+    ids=("a leak", "a full host at rest"),
+)
+async def test_a_steady_fall_is_noticed_seconds_before_the_memory_is_gone(
+    monkeypatch, tmp_path, available_kb, expected
+):
+    meminfo, found = tmp_path / "meminfo", []
+    meminfo.write_text("MemTotal: 1000 kB\nMemAvailable: 900 kB\nSwapFree: 0 kB\n")
+    monkeypatch.setattr(memory_watch, "host_memory", lambda: host_memory(tmp_path, tmp_path))
+    monkeypatch.setattr(memory_watch, "available_now", lambda host: available_now(host, tmp_path))
+    watch = memory_watch.MemoryWatch({"docker": DockerRuntime(f"unix://{tmp_path}/unused.sock")})
+    samples = asyncio.Queue()
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(watch.run(samples.put_nowait, found.append))
+        await samples.get()
+        for second, size_kb in enumerate(available_kb):
+            meminfo.write_text(f"MemTotal: 1000 kB\nMemAvailable: {size_kb} kB\nSwapFree: 0 kB\n")
+            found.append(watch.is_falling(second))
+        running.cancel()
+    assert found == expected
+
+
+@pytest.mark.parametrize(("inside", "is_checked"), [("containers", True), ("containerd/daemon", False)])
+async def test_the_disk_of_the_systems_containerd_is_checked_if_docker_uses_it(
+    monkeypatch, tmp_path, inside, is_checked
+):
+    (tmp_path / inside).mkdir(parents=True)
+    monkeypatch.setattr(engine, "SYSTEM_CONTAINERD", other_disk := Path("/dev/shm"))
+    monkeypatch.setattr(host_watch, "write_error", lambda directory: "it is full" * (directory == other_disk))
+    runtime, reports = SimpleNamespace(data_root=str(tmp_path)), []
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        watch = host_watch.HostWatch(runtime, tmp_path, lambda: True, tasks.create_task, lambda *r: reports.append(r))
+        for _ in range(host_watch.ROUNDS_PER_WRITE):
+            watch.check()
+    assert reports == [(HostFault.DATA_UNWRITABLE, "it is full")] * is_checked
 
 
 async def test_a_waiting_write_check_passes_only_while_the_device_makes_progress(monkeypatch):

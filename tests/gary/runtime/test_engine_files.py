@@ -142,11 +142,21 @@ def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_i
 
 @pytest.mark.one_image_store
 @containerd_store
-def test_nothing_is_loaded_if_the_base_layers_are_removed_meanwhile(engine: Engine, client: LocalClient) -> None:
+def test_nothing_is_loaded_if_the_base_layers_are_removed_meanwhile(
+    engine: Engine, client: LocalClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     old, layers = load(engine, "web", layers_saying("base", "old")), layers_saying("base", "new")
     old_id = engine.ask("GET", f"/images/{own_name(old)}/json")["Id"]
     # The container keeps the unpacked layers, so the engine can unpack the new image without their blobs.
     container = engine.ask("POST", "/containers/create", {"Image": own_name(old), "Cmd": ["true"]})["Id"]
+
+    def like_docker_29(name: str, inspect: Any = client.inspect) -> Any:
+        """Since moby/moby#51629, an image that lacks blobs still lists its layers."""
+        found = inspect(name)
+        is_incomplete = found and not found["RootFS"].get("Layers")
+        return {**found, "RootFS": {"Layers": list(map(digest_of, layers))}} if is_incomplete else found
+
+    monkeypatch.setattr(client, "inspect", like_docker_29)
 
     def remove_base(digest: str) -> Any:
         engine.ask("DELETE", f"/images/{old_id}?force=1")
