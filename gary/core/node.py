@@ -643,7 +643,11 @@ class Node:
         self.events.tell("left", "this node no longer takes part in the deployment", deployment=name)
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
-        dropped = self.deployments.pop(deployment)
+        dropped = self.deployments[deployment]
+        homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
+        if dropped.state.is_removed and any(not home.node for home in homes):
+            self.supply.leave_images(deployment)
+        del self.deployments[deployment]
         self.advertising.reservations.invalidate(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
@@ -654,7 +658,6 @@ class Node:
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
-        homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
         data = self.retained_data.remember(deployment, homes)
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
         self._forget_directories(deployment)

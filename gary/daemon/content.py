@@ -6,6 +6,7 @@ until this host has pulled or received an image or file.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import logging
 from collections import Counter
@@ -29,7 +30,7 @@ from gary.core.content.io_requests import (
 from gary.daemon.io_failures import fails_with
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.images import ImageHolder, ImageIdentifier, ImageRuntime
+from gary.runtime.images import ImageHolder, ImageIdentifier, ImageNamer, ImageRuntime
 from gary.spec import Pin
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.errors import TransferFailed
@@ -60,10 +61,12 @@ class HostContent:
         self._runtime = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageRuntime)), None)
         self._holding = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageHolder)), None)
         self._identifying = next((each for each in runtimes.values() if isinstance(each, ImageIdentifier)), None)
+        self._naming = next((each for each in runtimes.values() if isinstance(each, ImageNamer)), None)
         # Derived from the directory, not the node ID, so that an agent with a new identity removes its predecessor's
         # tags.
         self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
         self._cache: ContentCache | None = None
+        self._leaving = asyncio.Lock()
         self._keep: Keep | None = None
         self._released_for: Keep | None = None
         """The request for which the engine's tags are known to be cleaned up."""
@@ -132,12 +135,26 @@ class HostContent:
 
     @_handler
     async def keep(self, request: Keep) -> None:
+        async with self._leaving:  # A later request must not delete those images meanwhile.
+            for deployment, image in request.left:
+                await self._leave(deployment, image)
         self._keep = request
         try:
             if self._has_cache():
                 await self.open_cache().keep(request)
         finally:
             await self._release_images()
+
+    async def _leave(self, deployment: str, image: Image) -> None:
+        if self._naming is None:
+            return
+        try:
+            if not await self._is_loaded(image):
+                async with self.open_cache().protect(deployment, (image,), loads=True):
+                    await self.open_cache().fetch(Fetch(deployment, image, loads=True))
+            await self._naming.name_image(image)
+        except (TransferFailed, RuntimeFailure, OSError) as error:
+            _log.warning("cannot keep the image %s of a removed application for Docker Compose: %s", image.name, error)
 
     def gauges(self) -> Mapping[str, int]:
         return {"couriers": int(self._cache is not None and self._cache.worker.runs)}

@@ -199,6 +199,10 @@ class DockerRuntime:
         with self._connection.translated():
             await self._images.keep(needed)
 
+    async def name_image(self, image: Image) -> None:
+        with self._connection.translated():
+            await self._images.name(image)
+
     async def hold_image(self, image: Image, holder: str) -> str:
         with self._connection.translated():
             return await self._images.hold(image, holder)

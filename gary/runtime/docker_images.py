@@ -284,6 +284,16 @@ class DockerImages:
                 )
         return str(id)
 
+    async def name(self, image: Image) -> None:
+        """A second tag marks the name as Gary's, so that a later version of the application may take it over."""
+        name, mark = image_identity.exact_name(image.name), image_identity.left_name(image)
+        present = await self._in_thread(lambda: self._engine.inspect(name))
+        is_users = present is not None and mark not in image_identity.tags_in(present)
+        is_tag = "@" not in name and ":" in name and not name.startswith("sha256:")
+        if is_tag and not is_users and (found := await self.find(image)):
+            for tag in (mark, name):
+                await self._tag(found.inspected["Id"], tag)
+
     async def release(self, needed: Collection[Image], holder: str) -> None:
         names, prefix = (
             {name for image in needed for name in image_identity.held_names(image, holder)},

@@ -60,6 +60,14 @@ class ImageHolder(Protocol):
 
 
 @runtime_checkable
+class ImageNamer(Protocol):
+    """Optional interface for an ``ImageRuntime`` whose engine Docker Compose can use too."""
+
+    async def name_image(self, image: Image) -> None:
+        """Tag the image with its name in the Compose file, unless a user's image has that. It then stays for good."""
+
+
+@runtime_checkable
 class ImageIdentifier(Protocol):
     """Optional interface for an ``ImageRuntime`` that can pin the image of a container which Gary did not create."""
 

@@ -93,6 +93,11 @@ def held_names(image: Image, holder: str) -> list[str]:
     return [f"{HELD_PREFIX}{holder}/{name.removeprefix(OWN_PREFIX)}" for name in own_names(image)]
 
 
+def left_name(image: Image) -> str:
+    """Return the tag of an image that stays after its application's removal: ``gary.local/held/removed/web:1.2``."""
+    return f"{HELD_PREFIX}removed/{_tag(image, '').removeprefix(OWN_PREFIX)}"
+
+
 def is_tagged_as(image: Image, described: Mapping[str, Any]) -> bool:
     """Whether the engine's image ``described`` has a ``gary.local/`` tag for ``image``, under any image name."""
     return any(tag.startswith(OWN_PREFIX) and tag.endswith(_suffixes(image)) for tag in tags_in(described))

@@ -156,6 +156,33 @@ def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_imag
     assert tagged == [mine.top, theirs.top]
 
 
+def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    users = fresh_image(1000)
+    users.give_to(second, "taken:1")
+    services = {
+        name: spread(1, image, f"node.hostname == {host.name}")["services"]["web"]
+        for name, image, host in (("db", "db:1", second), ("web", NAME, first), ("other", "taken:1", first))
+    }
+    services["db"]["volumes"] = ["data:/data"]
+
+    def tops() -> list[str]:
+        present = [name for name in ("db:1", NAME, "taken:1") if name in second.engine.image_names()]
+        return [second.engine.ask("GET", f"/images/{name}/json")["RootFS"]["Layers"][-1] for name in present]
+
+    def deploy_and_remove_a_new_version() -> None:
+        images = {service["image"]: fresh_image(1000) for service in services.values()}
+        for name, image in images.items():
+            image.give_to(first, name)
+        hosts.deploy(first, {**spread(1, resilience=2), "services": services, "volumes": {"data": {}}})
+        first.agent.gary("remove", "shop")
+        hosts.eventually(lambda: not stored(second), PATIENCE_S, "Gary's copies are removed")
+        assert tops() == [images["db:1"].top, images[NAME].top, users.top]
+
+    deploy_and_remove_a_new_version()
+    deploy_and_remove_a_new_version()
+
+
 @pytest.mark.old_docker
 def test_a_changed_layer_reaches_another_host_without_an_export_or_the_base_layers(hosts: Cluster) -> None:
     first, second = both = hosts.start_agents(2)

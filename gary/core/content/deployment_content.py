@@ -50,6 +50,12 @@ class DeploymentContent:
     def contents(self) -> tuple[Content, ...]:
         return contents_in(self._artifacts)
 
+    def local_images(self) -> list[Image]:
+        """Return the images that only the cluster may have, for the last version before any removal."""
+        services, abilities = self._state.before_removal.services.values(), self._node.advertising.abilities()
+        needed = dict.fromkeys(each for service in services for each in needed_to_run(service, abilities))
+        return [each for each in needed if isinstance(each, Image) and each.pin.origin is Origin.LOCAL]
+
     def read(self) -> None:
         """Update the list of images and files from the deployment's current state."""
         before, state = self._state, self._deployment.local_state

@@ -122,9 +122,13 @@ class Keep(IoRequest[None]):
 
     Deployments that are not listed lose their content, transfers and tickets at once. A value of None means that the
     deployment's needs are unknown, so all its content stays.
+
+    ``left``: the images of just removed applications whose data is on this host. No registry has them, so they first
+    get their names from the Compose file, and stay in the engine for Docker Compose.
     """
 
     needed: Mapping[DeploymentId, tuple[Content, ...] | None]
+    left: tuple[tuple[DeploymentId, Image], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from gary.core.deployments.node_interface import MissingContent
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest
 from gary.spec import Service
-from gary.transfer.base import Content
+from gary.transfer.base import Content, Image
 
 FRESH_S = 1.0
 """A container is created only if its content was checked this recently, since a user may have deleted it."""
@@ -78,6 +78,11 @@ class ContentManager:
     def _staging_changed(self, deployment: DeploymentId) -> None:
         self._node.evaluate(deployment)
         self.look_soon(deployment)
+
+    def leave_images(self, deployment: DeploymentId) -> None:
+        """Have the engine keep the images of a removed deployment, which its data on this host is useless without."""
+        if images := self.content_of(deployment).local_images():
+            self._collect_garbage(left=tuple((deployment, image) for image in images))
 
     def drop(self, deployment: DeploymentId) -> None:
         """Release the images and files of a deployment that this node no longer takes part in."""
@@ -138,14 +143,14 @@ class ContentManager:
         for content in stocks:
             content.consider()
 
-    def _collect_garbage(self, *, is_sweep: bool = False) -> None:
+    def _collect_garbage(self, *, is_sweep: bool = False, left: tuple[tuple[DeploymentId, Image], ...] = ()) -> None:
         here, now = self._node, self._node.clock.now
         self._staged.forget_deployed()
         needed = self._needed()
-        if is_sweep or needed != self._kept:
+        if is_sweep or left or needed != self._kept:
             self._kept, self._sweep_at_s = needed, now + SWEEP_S
             here.questions.ask(
-                Keep(needed),
+                Keep(needed, left),
                 lambda _: None,
                 lambda reason: here.events.tell("image", f"cannot remove unused images and files yet: {reason}"),
             )
