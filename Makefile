@@ -28,7 +28,7 @@ BOOTED_WORKERS := 2
 DEFAULT_INSTALL := tests/installing/test_default_install.py
 # The tests of one file share their hosts.
 BOOTED = $(BOOTED_TESTS) --numprocesses $(BOOTED_WORKERS) --dist loadfile $(ARGS)
-SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
+SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker newest-compose pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 PARTS := $(SOAK)
@@ -221,6 +221,10 @@ soak-classic: ## CI's tests of the runtime and of images, with Docker's classic 
 
 soak-old-docker: ## CI's engine tests on Debian 12's Docker
 	@$(MAKE) engines DOCKER=installed ON_ENGINES="engine and not old_docker"
+
+soak-newest-compose: ## The comparisons with Docker Compose on real engines, with its newest version
+	GARY_TEST_COMPOSE=$(abspath $(NEWEST_COMPOSE)) $(SOAK_PYTEST) -m engine \
+		$(patsubst %,tests/engines/test_%.py,compose_parity exporting_data from_compose)
 
 soak-pythons: ## The quick tests with the other supported versions of Python
 	$(SOAK_PYTEST) -m soak $(SOAK_PYTHONS)

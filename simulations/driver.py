@@ -92,7 +92,7 @@ from simulations.receivers import Receivers
 _pack_time: Final = struct.Struct("<d").pack
 INSPECT_S = 0.002
 MEASURE_S = 1.0
-HOST_LOAD = HostLoad(25.0, 4, 2 << 30, 8 << 30)
+HOST_LOAD = HostLoad(25.0, 4, 2 << 30, 8 << 30, 10 << 30, 40 << 30)
 CONTAINER_LOAD = ContainerLoad(50.0, 64 << 20, 8 << 30, 1)
 SHAPE_S = 0.06
 """The time that ``gary.network.linux`` needs to apply a small change to the host's network."""

@@ -45,7 +45,7 @@ PROMPT = re.compile(r"(node-\d)\$ (gary .*)")
 TRANSCRIPT = "tour"
 FILE = "shop.yaml"
 TOKEN = "token"
-TERMINAL = {"TERM": "dumb", "COLUMNS": "112", "LINES": "50"}
+TERMINAL = {"TERM": "dumb", "COLUMNS": "120", "LINES": "50"}
 """A terminal without colours or live tables, so that the transcript has only the output that stays on the screen."""
 
 

@@ -316,7 +316,7 @@ def test_the_tour_shows_the_sample_and_its_steps_and_the_readme_some_of_it() -> 
 def test_the_commands_of_the_tour_do_what_the_page_shows() -> None:
     """Skip the host failure, which is slow. The tests of the demo and of the simulator cover it."""
     recorded = dict(_scenes(block(PAGE.read_text(encoding="utf-8"), TRANSCRIPT)))
-    deployed = set(SLOT.findall(recorded["node-2$ gary status shop"]))
+    deployed = set(SLOT.findall(recorded["node-2$ gary promises shop"]))
     cut = next(index for index, step in enumerate(STEPS) if isinstance(step, PowerCut))
     again = {step for step in STEPS[:cut] if isinstance(step, Command)}
     steps = (*STEPS[:cut], *(step for step in STEPS[cut + 1 :] if step not in again))

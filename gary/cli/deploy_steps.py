@@ -13,7 +13,7 @@ from gary import operations as ops
 from gary.cli.application_names import hint_if_service_name
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
-from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError
 from gary.operations import Operation
 from gary.reasons import ReasonCode
@@ -55,7 +55,9 @@ def warn_before_change(plan: Answer) -> list[str]:
     return lines
 
 
-def print_changes(answer: Answer, as_json: bool, *, dry_run: bool, warned: Collection[str] = ()) -> None:
+def print_changes(
+    answer: Answer, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
+) -> None:
     """``warned``: the lines of ``warn_before_change``, which are not repeated."""
     from gary.cli.output.deploy_plan import change_lines, failover_warnings, warning_lines
 
@@ -71,24 +73,24 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool, warned: Colle
     for line in lines:
         print_stdout(f"  {line}")
     for note in answer.get("notes", ()):
-        print_stderr(*wrapped(f"note: {note}"))
+        print_stderr(f"note: {note}")
     if not lines and not any(row.get("outcome") == "waits" for row in answer.get("host_loss", ())):
         return
     for warning in (line for line in warning_lines(answer) if line not in warned):
-        print_stderr(*wrapped(warning))
-    if not dry_run and (durable_on := answer.get("durable_on")):
+        print_stderr(warning)
+    if with_members and not dry_run and (durable_on := answer.get("durable_on")):
         print_stderr(f"saved on {', '.join(map(str, durable_on))}")
 
 
-def print_host_loss(answer: Answer, agent: Client | None = None) -> None:
+def print_host_loss(answer: Answer, agent: Client | None = None, *, is_verbose: bool = False) -> None:
     """Print what a loss does according to a deploy's plan. With ``agent``, check that against the running services."""
-    from gary.cli.output.deploy_plan import host_loss_lines
+    from gary.cli.output.deploy_plan import host_loss_lines, without_known_outcomes
 
     if agent is not None and any(row.get("outcome") == "fails_over" for row in answer.get("host_loss", ())):
         from gary.cli.protection import with_present_outcomes
 
         answer = with_present_outcomes(agent.call, answer)
-    for line in host_loss_lines(answer):
+    for line in host_loss_lines(answer if is_verbose else without_known_outcomes(answer)):
         print_stderr(line)
 
 
@@ -132,12 +134,12 @@ def wait_and_report(
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
     warn_about_networks(status)
     for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
-        print_stderr(*wrapped(line))
+        print_stderr(line)
     if "host_loss" in answer and "anonymous_data" in status:  # The plan cannot know an image that was not pulled yet.
         from gary.core.client.image_volumes import anonymous_data_warnings
 
         for warning in anonymous_data_warnings(status["anonymous_data"], answer):
-            print_stderr(*wrapped(f"warning: {warning}"))
+            print_stderr(f"warning: {warning}")
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
     scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))
@@ -145,10 +147,11 @@ def wait_and_report(
     counts += f", {scheduled} scheduled" if scheduled else ""
     if not as_json:
         print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
-        _print_addresses(client, name, status)
+        print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
 
 
-def _print_addresses(client: Client, app: str, status: Answer) -> None:
+def published_lines(client: Client, app: str, status: Answer) -> list[str]:
+    """Return where clients reach the published ports."""
     from gary.cli.output.deploy_progress import address_lines
 
     has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
@@ -157,9 +160,8 @@ def _print_addresses(client: Client, app: str, status: Answer) -> None:
     except (CommandError, AgentUnreachable) as error:
         command = shell_command("gary endpoints {}", app)
         print_stderr(f"cannot list the published ports ({error.message}); try: {command}")
-        return
-    for line in address_lines(status, found):
-        print_stdout(f"  {line}")
+        return []
+    return address_lines(status, found)
 
 
 def wait_for_upgrade(answer: Answer, *, detach: bool) -> None:

@@ -21,7 +21,7 @@ from gary.cli.output.networks import network_warnings
 from gary.cli.output.problems import causes_with_fixes
 from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
 from gary.cli.output.replication import restore_advice
-from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrapped
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.problem_codes import ProblemCode
 from gary.reasons import ReasonCode
@@ -165,7 +165,8 @@ class ProgressLines:
             state = slot.get("job") or slot.get("state")
             row = slot.get("slot"), state, slot.get("node_name"), slot.get("current"), slot.get("reason")
             self._current.add(row)
-            if row not in (previous if state == "healthy" else self._shown):
+            is_being_placed = state == "unkept" and not slot.get("reason")  # Every new replica begins like that.
+            if row not in (previous if state == "healthy" else self._shown) and not is_being_placed:
                 self._shown.add(row)
                 reason = reason_cell(slot.get("reason"))
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
@@ -307,7 +308,7 @@ def _not_converged_message(
     ]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
     outcome = "was deployed, but is degraded" if status.get("converged") else "did not converge"
-    lines = [f"{app} {outcome}: {why}.", *(part for line in details for part in wrapped(line)), *evidence]
+    lines = [f"{app} {outcome}: {why}.", *details, *evidence]
     failing = [
         slot.get("slot")
         for slot in status.get("slots", ())

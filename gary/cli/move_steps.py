@@ -13,7 +13,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import TRANSIENT_ERRORS, NotConverged
 from gary.cli.output import moves as output
 from gary.cli.output.cells import as_strings, cell, rows_of
-from gary.cli.terminal import print_result, print_stderr, print_stdout, progress_message, wrapped
+from gary.cli.terminal import print_result, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
@@ -53,7 +53,7 @@ def follow_move(agent: Client, app: str, move: Answer, *, is_quiet: bool) -> Ans
             raise _not_healthy(app, state)
         line, amount = output.step_line(app, state), output.amount(state)
         if not is_quiet and line != shown:
-            print_stderr(*wrapped(line))
+            print_stderr(line)
             shown, shown_at = line, now
         elif not is_quiet and amount and now >= shown_at + AMOUNT_S:
             print_stderr(f"  {amount}")

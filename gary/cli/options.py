@@ -32,6 +32,7 @@ Replica = Annotated[
 ReplicatedService = Annotated[
     str, typer.Argument(metavar="APP/SERVICE[/INDEX]", help="Service or replica with replicated data, such as shop/db.")
 ]
+Verbose = Annotated[bool, typer.Option("--verbose", "-v", help="Show all details.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not prompt for confirmation.")]
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new output until Ctrl-C.")]
 

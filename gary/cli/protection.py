@@ -8,17 +8,20 @@ from gary import operations as ops
 from gary.cli.client import Answer
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.what_if import HEADINGS, Call, ClusterFacts, cluster_facts, detail, loss_name, protection_lines
-from gary.core.client.what_if import Outcome, zones
+from gary.core.client.what_if import Outcome, Prediction, live_nodes, predict, zones
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError
 from gary.identity import service_of
 
-CAPACITY_NOT_CHECKED = "not checked: whether other applications need the same free capacity; see 'gary what-if'"
+CAPACITY_NOT_CHECKED = "not checked: the capacity that other applications need; see 'gary what-if'"
+PREDICTED_NODES_MAX = 100
+"""The time for all losses grows with the square of the nodes. In a larger cluster, it would delay ``gary ps``."""
 
 
 def _own_losses(call: Call, app: str) -> list[Answer]:
     """Return the losses of one application's hosts, and of each zone unless that is one host or all of them."""
-    facts = ClusterFacts(call(ops.NODES)["nodes"], [own := call(ops.PLACEMENT, app=app)], ())
+    own = call(ops.PLACEMENT, app=app)
+    facts = ClusterFacts(call(ops.NODES)["nodes"], [own], ())
     cases = [("node", name, [node]) for node, name in facts.names.items() if node in own["members"]]
     cases += [("zone", zone, nodes) for zone, nodes in zones(facts.nodes).items() if 1 < len(nodes) < len(facts.names)]
     return [{"kind": kind, "name": name, **facts.loss(nodes)} for kind, name, nodes in cases]
@@ -40,7 +43,26 @@ def loss_lines(call: Call, app: str) -> list[str]:
     lines = [
         f"{lost}: {'each of ' * (len(names) > 1)}{listed(names)} {effect}" for (lost, effect), names in slots.items()
     ]
-    return [*lines, CAPACITY_NOT_CHECKED] if any(row["to"] for loss in losses for row in loss["replicas"]) else lines
+    if not any(row["to"] for loss in losses for row in loss["replicas"]):
+        return lines
+    return [*(lines or ["its replicas move to other nodes"]), CAPACITY_NOT_CHECKED]
+
+
+def worst_outcomes(call: Call, listing: Answer) -> dict[str, str]:
+    """Return the worst effect of one node's loss on each application in the answer to ``ps``, as far as it is known."""
+    try:
+        if not 0 < len(live_nodes(call(ops.NODES).get("nodes", ()))) <= PREDICTED_NODES_MAX:
+            return {}
+        facts = cluster_facts(call, listing)
+    except CommandError:
+        return {}
+    found = [each for node in facts.names for each in predict(facts.nodes, facts.applications, [node])]
+    best_first = sorted(found, key=lambda each: list(Outcome).index(each.outcome), reverse=True)
+    return {each.application: _phrase(each) for each in best_first if each.outcome is not Outcome.ENDS}
+
+
+def _phrase(worst: Prediction) -> str:
+    return "moves" if worst.outcome is Outcome.MOVES else f"{service_of(worst.slot)} {HEADINGS[worst.outcome]}"
 
 
 def with_present_outcomes(call: Call, answer: Answer) -> Answer:

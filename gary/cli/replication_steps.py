@@ -11,7 +11,7 @@ from gary.cli.move_steps import UNKNOWN_S_MAX, states
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.moves import slots_of
 from gary.cli.output.replication import operation_line, snapshot_phrase
-from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
@@ -46,7 +46,7 @@ def finish_operation(
                 *(f"      {line}" for line in _kept_lines(app, state)),
             )
         if not is_quiet and (line := operation_line(state)) and line != shown:
-            print_stderr(*wrapped(line))
+            print_stderr(line)
             shown = line
     lost = f"cannot get the progress for {UNKNOWN_S_MAX:g} s; the agent on {cell(begun.get('to'))} may have stopped"
     status = f"see '{shell_command('gary status {}', app)}'"

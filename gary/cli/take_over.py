@@ -10,7 +10,7 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import NotConverged
 from gary.cli.output.cells import rows_of
-from gary.cli.terminal import confirm, print_stderr, progress_message, wrapped
+from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.core.client.local_artifacts import RunningImage
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.shell_commands import shell_command
@@ -69,7 +69,7 @@ class TakeOver:
             raise
         except (GaryError, KeyboardInterrupt) as error:
             if not (isinstance(error, CommandError) and error.code in _REFUSALS):
-                print_stderr(*wrapped(f"If the take-over has begun, the host finishes it. {self._way_back()}"))
+                print_stderr(f"If the take-over has begun, the host finishes it. {self._way_back()}")
             raise
 
     def _advice(self) -> list[str]:

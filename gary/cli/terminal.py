@@ -3,7 +3,7 @@
 Any text may come from a file, an engine, an argument or another node, so every function here escapes what it prints.
 One string is one line: a newline in it is escaped too. Only ``print_container_output`` passes text through.
 
-Colours and live displays are used only in a terminal.
+Colours, live displays and line wrapping are used only in a terminal.
 """
 
 from __future__ import annotations
@@ -13,14 +13,13 @@ import contextlib
 import io
 import json
 import os
-import re
 import sys
-import textwrap
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, TextIO
 
+from gary.cli.wrapping import wrapped
 from gary.errors import CommandError, ErrorCode
 from gary.printable import printable
 from gary.shell_commands import with_invocation
@@ -33,8 +32,6 @@ WIDE = 10_000
 PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
 _CANCELLED = "cancelled; nothing was changed"
-_UNBROKEN = re.compile(r"'gary [^']*'(?: on\b| there\b)?|(?<=: )gary .*")
-"""Matches a suggested command, which stays on one line so that it can be pasted, and the word that names its host."""
 _add_options: ContextVar[Callable[[str], str]] = ContextVar("add_options", default=str)
 _rename_slots: ContextVar[Callable[[str], str]] = ContextVar("rename_slots", default=str)
 _prompting = threading.Lock()
@@ -70,11 +67,25 @@ def displayed(text: str) -> str:
 
 
 def print_stdout(*lines: str) -> None:
-    _write(sys.stdout, map(displayed, lines))
+    _write(sys.stdout, _fitted(sys.stdout, lines))
 
 
 def print_stderr(*lines: str) -> None:
-    _write(sys.stderr, map(displayed, lines))
+    _write(sys.stderr, _fitted(sys.stderr, lines))
+
+
+def _fitted(stream: TextIO, lines: Iterable[str]) -> Iterator[str]:
+    width = _width(stream)
+    for line in map(displayed, lines):
+        yield from wrapped(line, width) if width else [line]
+
+
+def _width(stream: TextIO) -> int:
+    """Return the number of columns, or 0 for a file or a pipe. Like Rich, prefer ``COLUMNS``."""
+    if not stream.isatty():
+        return 0
+    columns = os.environ.get("COLUMNS", "")
+    return int(columns) if columns.isdecimal() else os.get_terminal_size(stream.fileno()).columns
 
 
 def print_warnings(warnings: Iterable[object]) -> None:
@@ -167,16 +178,6 @@ def stderr_is_terminal() -> bool:
     return sys.stderr.isatty()
 
 
-def wrapped(line: str) -> list[str]:
-    """Word-wrap a line to the terminal's width. It stays one line if stderr is not a terminal."""
-    if not stderr_is_terminal():
-        return [line]
-    width = stderr_console().width
-    joined = _UNBROKEN.sub(lambda match: match[0].replace(" ", "\0"), displayed(line))
-    lines = textwrap.wrap(joined, width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
-    return [part.replace("\0", " ") for part in lines]
-
-
 def is_interactive() -> bool:
     return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
 
@@ -192,7 +193,7 @@ def confirm(question: str) -> None:
 
 def ask_yes_or_no(question: str) -> bool:
     """Return whether the user answers yes. Raises ``CommandError`` at the end of the input, which is no answer."""
-    _write(sys.stderr, ["\n".join(wrapped(f"{question} [y/N]"))], end=" ")
+    _write(sys.stderr, ["\n".join(_fitted(sys.stderr, [f"{question} [y/N]"]))], end=" ")
     if not (line := sys.stdin.readline()):
         raise CommandError(ErrorCode.REFUSED, _CANCELLED)
     return line.strip().lower() in ("y", "yes")

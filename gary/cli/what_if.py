@@ -93,7 +93,9 @@ class ClusterFacts:
         return sorted(losses, key=lambda loss: [-loss["counts"][outcome] for outcome in HEADINGS])
 
 
-def cluster_facts(call: Call) -> ClusterFacts:
+def cluster_facts(call: Call, listing: Answer | None = None) -> ClusterFacts:
+    """``listing``: the answer to ``ps``, if the caller has it."""
+
     def facts_of(name: str) -> Answer | str:
         try:
             return call(ops.PLACEMENT, app=name)
@@ -102,7 +104,7 @@ def cluster_facts(call: Call) -> ClusterFacts:
             why = "it was removed, or its nodes need Gary 0.14.0" if is_older else error.message
             return f"{name} is left out: {why}"
 
-    listing = call(ops.PS)
+    listing = listing or call(ops.PS)
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
         found = list(pool.map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)]))
     left_out = [*(each for each in found if isinstance(each, str)), *lost_lines(listing), *unlisted_lines(listing)]

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 from asyncio.subprocess import DEVNULL, PIPE
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict
 from importlib.util import find_spec
 from pathlib import Path
@@ -14,9 +13,9 @@ from pathlib import Path
 from gary.child_processes import start_module
 from gary.core.io.io_requests import IoFailure
 from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, MeasureDisks, SendMessage
+from gary.daemon.disk_space import disk_spaces
 from gary.daemon.io_failures import fails_with
-from gary.engine import engine_directories
-from gary.runtime.base import CheckedRuntime, ContainerRuntime
+from gary.runtime.base import ContainerRuntime
 
 PROCESSES_MAX = 16
 """Enough for a message and a test to every receiver."""
@@ -49,9 +48,7 @@ class Notifications:
 
     @fails_with(OSError)
     async def measure_disks(self, request: MeasureDisks) -> list[DiskSpace]:
-        roots = (each.data_root for each in self._runtimes.values() if isinstance(each, CheckedRuntime))
-        directories = (directory for root in filter(None, roots) for directory in engine_directories(root))
-        return await asyncio.to_thread(lambda: _measure([self._state_dir, *directories]))
+        return await asyncio.to_thread(disk_spaces, self._state_dir, self._runtimes.values())
 
     async def _run(self, job: Mapping[str, object]) -> str | IoFailure:
         """Return the notifier's error, or an empty string. Its stderr is dropped, because it may contain the URL."""
@@ -75,12 +72,3 @@ class Notifications:
             hint = "if Gary was just upgraded, restart the agent"
             return IoFailure(f"the sending process exited with code {child.returncode}; {hint}")
         return output.decode(errors="replace")
-
-
-def _measure(paths: Iterable[Path]) -> list[DiskSpace]:
-    """An engine's directory may be in another mount namespace, or closed to the agent's user."""
-    systems = ((path, os.statvfs(path)) for path in paths if os.access(path, os.F_OK))
-    return [
-        DiskSpace(str(path), fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize, fs.f_favail, fs.f_files)
-        for path, fs in systems
-    ]

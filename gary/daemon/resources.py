@@ -68,7 +68,7 @@ class HostResources:
 
     @_handler
     async def measure_usage(self, request: MeasureUsage) -> UsageSeen:
-        return await measure_usage(self._runtimes, request.containers)
+        return await measure_usage(self._runtimes, request.containers, self._state_dir)
 
     @_handler
     async def measure_logs(self, request: MeasureLogs) -> dict[str, int | None]:

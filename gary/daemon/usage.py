@@ -1,13 +1,18 @@
-"""Measures the CPU and memory usage of this host and its containers. Nothing runs between two requests."""
+"""Measures the CPU and memory usage of this host and its containers, and its disk.
+
+Nothing runs between two requests.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import TypeVar
 
 from gary.core.io.io_requests import ContainerLoad, HostLoad, UsageSeen
+from gary.daemon.disk_space import disk_spaces
 from gary.runtime import host
 from gary.runtime.base import ContainerRuntime, LocalRuntime, Usage, UsageRuntime
 from gary.runtime.container_memory import used_by_container
@@ -21,10 +26,13 @@ TIMEOUT_S = 6.0
 T = TypeVar("T")
 
 
-async def measure_usage(runtimes: Mapping[str, ContainerRuntime], containers: Mapping[str, Sequence[str]]) -> UsageSeen:
+async def measure_usage(
+    runtimes: Mapping[str, ContainerRuntime], containers: Mapping[str, Sequence[str]], state_dir: Path
+) -> UsageSeen:
     """Measure the host, and the ``containers`` of each runtime. A runtime that fails does not affect the others."""
     of_host, of_runtimes = await asyncio.gather(
-        _of_host(), asyncio.gather(*(_of_containers(runtimes[name], ids) for name, ids in containers.items()))
+        _of_host(state_dir, runtimes.values()),
+        asyncio.gather(*(_of_containers(runtimes[name], ids) for name, ids in containers.items())),
     )
     return UsageSeen(of_host, {id: load for loads in of_runtimes for id, load in loads.items()})
 
@@ -38,15 +46,18 @@ async def _twice(sample: Callable[[], Awaitable[T]]) -> tuple[T, T]:
     return first, await sample()
 
 
-async def _of_host() -> HostLoad | str:
+async def _of_host(state_dir: Path, runtimes: Iterable[ContainerRuntime]) -> HostLoad | str:
     try:
         before, after = await _twice(lambda: asyncio.to_thread(host.cpu_times))
         memory = await asyncio.to_thread(host_memory)
+        disks = await asyncio.to_thread(disk_spaces, state_dir, runtimes)
     except (OSError, ValueError) as error:
         return f"cannot read the host's usage: {error}"
     share = (after.busy_ticks - before.busy_ticks) / max(1, after.total_ticks - before.total_ticks)
     used_bytes = memory.total_bytes - memory.available_bytes
-    return HostLoad(round(100 * min(1.0, max(0.0, share)), 2), after.cpus, used_bytes, memory.total_bytes)
+    sizes = ((each.total_bytes - each.free_bytes, each.total_bytes) for each in disks if each.total_bytes)
+    fullest = max(sizes, key=lambda size: size[0] / size[1], default=(0, 0))
+    return HostLoad(round(100 * min(1.0, max(0.0, share)), 2), after.cpus, used_bytes, memory.total_bytes, *fullest)
 
 
 async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mapping[str, ContainerLoad | str]:

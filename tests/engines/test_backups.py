@@ -165,7 +165,7 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         made = old[1].agent.gary("backup", "shop")
         assert sorted(row["slot"] for row in made["stopped"]) == ["db/1", "lite/1"]
         assert old[0].agent.gary("status", "shop")["backup"]["last"]["id"] == made["id"]
-        assert "last check: none" not in old[0].agent.run("status", "shop").output
+        assert "last check: none" not in old[0].agent.run("status", "shop", "--verbose").output
         assert old[0].agent.gary("status", "shop")["backup"]["check"]["damage"] == ""
         hosts.eventually(lambda: hosts.count(old) == len(services), READY_WITHIN_S, "the services run again")
         assert all(PASSWORD not in host.agent.log.read_text() for host in old)

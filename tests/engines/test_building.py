@@ -67,7 +67,7 @@ def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_prev
     (tmp_path / ".env").write_text("TOKEN=hunter2")
     inline = DOCKERFILE.replace("$", "$$")
     inline += "RUN --mount=type=secret,id=a --mount=type=secret,id=b cat /run/secrets/* >> /page"
-    assert "hunter2" not in project.deploy("one", dockerfile_inline=inline, secrets=["a", "b"])
+    assert "hunter2" not in project.deploy("one", "--verbose", dockerfile_inline=inline, secrets=["a", "b"])
     assert page_at(first) == ["page", "one", "page", "hunter2"]
     first.docker("tag", "app-web", "app-web:v1")
     attested = first.engine.docker.has_containerd_store  # Each such build has a new id.
@@ -100,7 +100,7 @@ def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_prev
     assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", exit_code=1)
     assert hosts.placed([first, second]) == placed
 
-    rows = second.agent.run("status", "app").output.splitlines()
+    rows = second.agent.run("status", "app", "--verbose").output.splitlines()
     for host in (first, second):
         id = host.engine.ask("GET", "/containers/json")[0]["ImageID"].removeprefix("sha256:")[:12]
         assert id in host.docker("images", "-q").split()
@@ -125,7 +125,7 @@ def test_without_buildx_a_built_image_runs_on_all_hosts_and_a_failed_build_chang
     assert "the image classic-web has not been built yet" in project.deploy("one", "--no-build", exit_code=2)
     assert "targets linux/s390x, but the nodes run" in project.deploy("one", platforms=["linux/s390x"], exit_code=2)
 
-    assert "Step 1/4" in project.deploy("one", "-d", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
+    assert "Step 1/4" in project.deploy("one", "-d", "-v", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
     (image,) = first.agent.gary("status", "classic")["images"]
     assert (image["name"], sorted(image["held_by"])) == ("classic-web", ["h1", "h2"])
     hosts.eventually(lambda: hosts.count(both) == 2, PATIENCE_S, "the service runs on both hosts")

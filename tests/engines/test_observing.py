@@ -58,7 +58,7 @@ def test_logs_stats_and_doctor_show_what_docker_shows(hosts: Cluster) -> None:
 
 
 def check_names(first: Host, second: Host) -> None:
-    status = first.agent.run("status", "shop").output
+    status = first.agent.run("status", "shop", "--verbose").output
     assert re.findall(r"probe/\S+", status) == ["probe/h1", "probe/h2"], status
     slots = {
         row["node_name"]: row["slot"] for row in first.agent.gary("status", "shop")["slots"] if "probe" in row["slot"]

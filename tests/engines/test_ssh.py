@@ -276,7 +276,7 @@ def test_a_context_never_uses_a_host_outside_its_cluster(scene: Scene, tmp_path:
 def test_doctor_checks_the_host_and_never_the_laptop(scene: Scene) -> None:
     findings = scene.gary("-H", "ssh://h3", "doctor", "--json").json()["findings"]
     assert [(finding["check"], finding["verdict"]) for finding in findings] == [("agent", "problem")]
-    assert "the agent responds at ssh://h1" in scene.gary("-H", "ssh://h1", "doctor").output
+    assert "the agent responds at ssh://h1" in scene.gary("-H", "ssh://h1", "doctor", "--verbose").output
 
 
 def test_ssh_prompts_on_the_terminal_and_leaves_stdin_to_the_command(scene: Scene, tmp_path: Path) -> None:

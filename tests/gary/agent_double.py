@@ -12,10 +12,15 @@ from types import TracebackType
 from gary.api.connections import Limits
 from gary.api.server import Answer, Api, Arguments
 from gary.config import ControlSocket
+from gary.errors import CommandError, ErrorCode
 
 CLUSTER = b"c" * 16
-FIRST_QUESTIONS: dict[str, Answer] = {"version": {"cluster": CLUSTER.hex()}, "holders": {"here": True, "holders": []}}
-"""Default responses to the requests that the CLI sends before a command about a deployment."""
+FIRST_QUESTIONS: dict[str, Answer | CommandError] = {
+    "version": {"cluster": CLUSTER.hex()},
+    "holders": {"here": True, "holders": []},
+    "placement": CommandError(ErrorCode.BAD_REQUEST, "unknown operation"),
+}
+"""Default responses to the requests that the CLI sends around a command about a deployment."""
 EMPTY_CLUSTER: dict[str, object] = {"ps": {"deployments": []}, "nodes": {"nodes": []}}
 """Responses to the two requests with which ``gary drain`` and ``gary leave`` begin."""
 

@@ -195,7 +195,7 @@ def test_removing_the_package_and_stopping_docker_lose_no_write(shop):
             ("apt remove --yes gary", f"{INSTALL} --yes"),
             ("systemctl stop docker.socket docker", "systemctl start docker"),
         ):
-            shop.first.until(f"gary status {shop.name} | grep -cw current | grep -x 2")
+            shop.first.until(f"gary status {shop.name} -v | grep -cw current | grep -x 2")
             shop.wait_for_commits()
             home = shop.home()
             try:

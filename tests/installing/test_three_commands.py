@@ -101,7 +101,7 @@ def test_two_sites_outlive_the_replacement_of_every_host(system):
                 assert browser.upload_for(seconds=300)
             issued = acme.log.read_text().count("Issued certificate")
             for host in hosts:
-                host.until("gary status edge | grep -cw current | grep -x 2 && gary doctor")
+                host.until("gary status edge -v | grep -cw current | grep -x 2 && gary doctor")
                 time.sleep(10)  # The copies need a snapshot that has the certificates.
                 others, told, lost_at = (
                     [each for each in hosts if each is not host],

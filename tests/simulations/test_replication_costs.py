@@ -61,14 +61,14 @@ def test_status_and_a_metric_show_the_daily_writes_and_doctor_names_a_slow_disk(
 
     monkeypatch.setattr(SnapshotStores, "_listing", with_activity)
     it.begin(Partition.HOLD)
-    assert "/day" not in it.run("status shop")
+    assert "/day" not in it.run("status shop --verbose")
     it.cluster.run(300.0)
     group = it.group()
     rates = [row["written_bytes_per_day"] for row in (group, *group["copies"])]
     assert all(
         8 * 2**30 < rate <= 10 * 2**30 for rate in (*rates, it.at.agent.gauges()["replication_written_bytes_per_day"])
     )
-    assert it.run("status shop").count("GiB/day") == 3
+    assert it.run("status shop --verbose").count("GiB/day") == 3
     findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
     (slow,) = (each for each in findings if each["what"] == f"the disk of {it.home.name} is too slow for shop/web/1")
     assert "takes 40 ms" in slow["why"]

@@ -26,7 +26,7 @@ def advice(it: Console, asker: Host) -> list[str]:
     it.at = asker
     answers = [it.cluster.answer(asker, "status", {"app": "shop"}), it.cluster.answer(asker, "doctor")]
     texts = re.findall(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\"""", repr([answers, asker.agent and asker.agent.events]))
-    for command in (["status", "shop"], ["ps"]):
+    for command in (["status", "shop"], ["status", "shop", "--verbose"], ["ps"]):
         texts += gary(it.agent, *command).output.splitlines()
     return [text for text in texts if LOSSY.search(text)]
 

@@ -21,7 +21,7 @@ from gary.cli.deploy_steps import (
     warn_about_networks,
     warn_before_change,
 )
-from gary.cli.options import AsJson, Yes, client
+from gary.cli.options import AsJson, Verbose, Yes, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stdout, progress_message
 from gary.shell_commands import shell_command
@@ -142,6 +142,7 @@ def deploy(
     ] = False,
     yes: Yes = False,
     as_json: AsJson = False,
+    verbose: Verbose = False,
 ) -> None:
     """Deploy or update an application from a Compose file.
 
@@ -151,6 +152,8 @@ def deploy(
 
     If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
     or with --yes, it uses the new image and prints a warning.
+
+    A note appears only when its cause is new, and the build log only if the build fails. --verbose shows both always.
 
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.
@@ -196,6 +199,7 @@ def deploy(
                 dry_run=dry_run,
                 kept=kept,
                 connection=connection,
+                is_verbose=verbose,
             )
 
             def send(chosen: "LocalArtifacts") -> Answer:
@@ -207,7 +211,9 @@ def deploy(
                 taking_over.enter_context(planned.explaining_failure())
             answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
         answer = with_unsaved_data_warnings(answer, found)
-        print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")), warned=warned)
+        shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
+        is_planned = dry_run or bool(answer.get("waits_for"))
+        print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
         if answer.get("waits_for"):
             wait_for_upgrade(answer, detach=detach)
             return
@@ -227,4 +233,4 @@ def deploy(
     if not as_json:
         for service in () if dry_run else found.spec.services:
             print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
-        print_host_loss(answer, None if dry_run or detach else client(context))
+        print_host_loss(answer, None if dry_run or detach else client(context), is_verbose=verbose or dry_run)

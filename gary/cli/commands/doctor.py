@@ -8,7 +8,7 @@ import typer
 
 from gary import operations as ops
 from gary.cli.exit_codes import FAILED, AgentUnreachable
-from gary.cli.options import AsJson, client
+from gary.cli.options import AsJson, Verbose, client
 from gary.cli.output.cells import rows_of
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, progress_message, show
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 ENGINE_TIMEOUT_S = 2.0
 
 
-@subcommand("gary doctor", "gary doctor --json")
-def doctor(context: typer.Context, as_json: AsJson = False) -> None:
+@subcommand("gary doctor", "gary doctor --verbose", "gary doctor --json")
+def doctor(context: typer.Context, as_json: AsJson = False, verbose: Verbose = False) -> None:
     """Check this host for problems and suggest fixes.
 
     Other nodes are asked to report their clocks and to connect to this node's address. If the agent is not running,
@@ -48,9 +48,9 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
         rows = [finding.to_json() for finding in findings]
         print_json({"verdict": verdict.value, "findings": rows, "host_access": answer.get("host_access")})
     else:
-        from gary.cli.output.doctor import findings_table
+        from gary.cli.output.doctor import findings_page
 
-        show(findings_table(findings))
+        show(*findings_page(findings, is_verbose=verbose))
     if verdict is Severity.PROBLEM:
         raise typer.Exit(FAILED)
 

@@ -8,7 +8,7 @@ from gary import operations as ops
 from gary.cli.options import AsJson, client
 from gary.cli.streamed_result import streamed_result
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_stderr, print_stdout, progress_message, show, wrapped
+from gary.cli.terminal import print_stderr, print_stdout, progress_message, show
 
 
 @subcommand("gary export-data shop", "gary export-data shop --from node-2")
@@ -46,4 +46,4 @@ def export_data(
         show(data_table(result))
         print_stdout(*next_steps(app, result))
         for warning in result.get("warnings", ()):
-            print_stderr(*wrapped(f"warning: {warning}"))
+            print_stderr(f"warning: {warning}")

@@ -15,7 +15,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_document, print_json, print_stdout, print_warnings, wrapped
+from gary.cli.terminal import confirm, print_document, print_json, print_stdout, print_warnings
 from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import split_address
 from gary.shell_commands import shell_command
@@ -125,5 +125,5 @@ def _print_records(nodes: Sequence[Answer], address: str | None) -> None:
     else:
         places, outcome = [(address, "")], "If the proxy's host dies, the address moves with the proxy."
     print_stdout("", "Create these DNS records for each domain. Behind NAT, use the public addresses:")
-    print_stdout(*(f"  {'AAAA' if ':' in ip else 'A'} {ip}{host}" for ip, host in places), *wrapped(outcome))
+    print_stdout(*(f"  {'AAAA' if ':' in ip else 'A'} {ip}{host}" for ip, host in places), outcome)
     print_stdout("Then add 'x-gary: {domain: shop.example.com}' to a service, and deploy it.")

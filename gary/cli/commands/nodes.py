@@ -7,7 +7,7 @@ import typer
 from gary import operations as ops
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr, show, wrapped
+from gary.cli.terminal import print_json, print_stderr, show
 
 
 @subcommand("gary nodes")
@@ -52,4 +52,4 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
 
 def warn_about_duplicate_name(problem: str) -> None:
     fix = "give each node a unique name ('name' in gary.toml, or --name) and restart its agent"
-    print_stderr(*wrapped(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}"))
+    print_stderr(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}")

@@ -7,7 +7,7 @@ import typer
 from gary import operations as ops
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, split_service
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message, wrapped
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
 
 
 @subcommand("gary promote shop/db --dry-run", "gary promote shop/db --to node-3", "gary promote shop/db --force")
@@ -46,10 +46,10 @@ def promote(
     if not as_json:
         print_stdout(*promotion_lines(app, state))
     if warning := state.get("warning"):
-        print_stderr(*wrapped(f"warning: {warning}"))
+        print_stderr(f"warning: {warning}")
     risk = state.get("risk")
     if risk and (force or dry_run):
-        print_stderr(*wrapped(f"warning: {risk}" + ("" if force else "; promoting needs --force")))
+        print_stderr(f"warning: {risk}" + ("" if force else "; promoting needs --force"))
     if not dry_run:
         if (force or not risk) and not (yes or as_json):
             confirm(f"Start {app}/{slot} on {state.get('to')}?")

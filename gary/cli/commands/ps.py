@@ -6,9 +6,9 @@ import typer
 
 from gary import operations as ops
 from gary.cli.commands.status import status
-from gary.cli.options import AsJson, client
+from gary.cli.options import AsJson, Verbose, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr, print_stdout, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 
 
 @subcommand("gary ps")
@@ -19,10 +19,12 @@ def ps(
         typer.Argument(metavar="[APP]", help="Show this application in detail, like 'gary status'."),
     ] = None,
     as_json: AsJson = False,
+    verbose: Verbose = False,
 ) -> None:
     """List the deployed applications.
 
-    HEALTHY counts healthy and desired replicas. MEMBERS are the nodes that store the deployment. STATE is one of:
+    HEALTHY counts healthy and desired replicas. NODE LOSS is the worst that the loss of one node would do, according to
+    'gary what-if'. --verbose shows the MEMBERS instead, which store the deployment. STATE is one of:
 
       \b
       whole       all replicas are healthy and up to date, and clients can reach them
@@ -31,7 +33,7 @@ def ps(
                   a scheduled run is overdue, or data cannot be replicated
     """
     if app is not None:
-        status.run(context, app, as_json=as_json)
+        status.run(context, app, as_json=as_json, verbose=verbose)
         return
     answer = client(context).call(ops.PS)
     if as_json:
@@ -39,9 +41,12 @@ def ps(
         return
     from gary.cli.output.cells import rows_of
     from gary.cli.output.problems import degraded_lines, lost_lines, other_lines, silent_ids
-    from gary.cli.output.ps import ps_table
+    from gary.cli.output.ps import overview_table, ps_table
+    from gary.cli.protection import worst_outcomes
 
-    show(ps_table(answer))
+    with progress_message("checking what the loss of a node would do"):
+        table = ps_table(answer) if verbose else overview_table(answer, worst_outcomes(client(context).call, answer))
+    show(table)
     print_stdout(
         *degraded_lines(answer), *(line for row in rows_of(answer, "deployments") for line in other_lines(row))
     )

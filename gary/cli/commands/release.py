@@ -7,7 +7,7 @@ import typer
 from gary import operations as ops
 from gary.cli.options import AsJson, Yes, client, split_slot
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout
 
 
 @subcommand("gary release shop/db/1", "gary release shop/db/1 --to node-3")
@@ -50,7 +50,7 @@ def release(
     for left in answer.get("left", ()):
         print_stdout(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
     for note in answer.get("notes", ()):
-        print_stderr(*wrapped(f"note: {note}"))
+        print_stderr(f"note: {note}")
 
 
 def _question(slot: str, to: str) -> str:

@@ -10,7 +10,7 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.options import App, AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
@@ -59,14 +59,12 @@ def remove(
 def _notes(app: str, answer: Answer) -> Iterator[str]:
     """Say where the data is, and how to reach what Docker Compose would not find."""
     for row in answer.get("kept_data", ()):
-        yield from wrapped(f"data kept on {row['node_name']}: {', '.join(row['names'])}")
+        yield f"data kept on {row['node_name']}: {', '.join(row['names'])}"
     export, hosts = shell_command("gary export-data {}", app), answer.get("data_hosts", ())
     if answer.get("has_replicated_data"):
-        yield from wrapped(f"its replicated data is kept; before you use it with Docker Compose, run: {export}")
+        yield f"its replicated data is kept; before you use it with Docker Compose, run: {export}"
     if answer.get("has_replicated_data") and len(hosts) > 1:
-        yield from wrapped(
-            f"its data is on {', '.join(map(str, hosts))}, and Compose needs it on one host; that command says how"
-        )
+        yield (f"its data is on {', '.join(map(str, hosts))}, and Compose needs it on one host; that command says how")
 
 
 def _follow(agent: Client, app: str, timeout_s: float) -> None:

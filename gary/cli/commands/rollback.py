@@ -19,7 +19,7 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.options import App, AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_stderr, progress_message, wrapped
+from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.shell_commands import shell_command
 
 
@@ -71,6 +71,6 @@ def _warn_of_old_secrets(plan: Answer, *, asks: bool) -> None:
     if not (names := list(map(str, plan.get("old_secrets", ())))):
         return
     what = f"old values of the secrets {', '.join(names)}" if names[1:] else f"an old value of the secret {names[0]}"
-    print_stderr(*wrapped(f"warning: this brings back {what}"))
+    print_stderr(f"warning: this brings back {what}")
     if asks:
         confirm("Roll back anyway?")

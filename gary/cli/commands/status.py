@@ -1,26 +1,38 @@
 """``gary status``: show an application's replicas and their health, once or with ``--watch``."""
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary import operations as ops
-from gary.cli.application_names import application, hint_if_service_name
+from gary.cli.application_names import application, hint_if_service_name, is_application
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.deploy_steps import warn_about_networks
-from gary.cli.options import AsJson, OptionalApp, client
+from gary.cli.deploy_steps import published_lines, warn_about_networks
+from gary.cli.options import AsJson, OptionalApp, Verbose, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from rich.console import RenderableType
 
-def _losses(agent: Client, app: str) -> list[str]:
+
+def _page(agent: Client, answer: Answer, *, is_verbose: bool) -> "RenderableType":
+    from gary.cli.output.deploy_progress import url_lines
+    from gary.cli.output.status import status_page
+    from gary.cli.output.status_summary import summary_page
     from gary.cli.protection import loss_lines
 
-    return loss_lines(agent.call, app)
+    if not is_application(answer):
+        return status_page(answer)
+    name = str(answer.get("name"))
+    losses = loss_lines(agent.call, name)
+    if is_verbose:
+        return status_page(answer, losses)
+    return summary_page(answer, [*url_lines(answer), *published_lines(agent, name, answer)], losses)
 
 
-@subcommand("gary status shop", "gary status --watch")
+@subcommand("gary status shop", "gary status shop --verbose", "gary status --watch")
 def status(
     context: typer.Context,
     app: OptionalApp = None,
@@ -28,30 +40,30 @@ def status(
         bool, typer.Option("--watch", "-w", help="Refresh the status whenever it changes, until Ctrl-C.")
     ] = False,
     as_json: AsJson = False,
+    verbose: Verbose = False,
 ) -> None:
-    """Show an application's replicas, and why any are not healthy.
+    """Show an application's addresses, nodes, protection and problems.
 
-    The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing,
-    has no node or cannot replicate its data, and 'converging' otherwise. The generation is the version number
-    of the deployment.
+    The application is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing, has no
+    node or cannot replicate its data, and 'converging' otherwise.
 
-    A SLOT is one replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the latest
-    version. Its STATE is one of:
+    --verbose adds each replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the
+    latest generation (version) of the deployment. Its STATE is one of:
 
       \b
       starting   the container is not healthy yet
       healthy    the container is running and passes its health check, if any
       failing    the container exited, is unhealthy or cannot start
       paused     the container was paused with 'docker pause'
-      unkept     no node is assigned to the replica
+      unassigned no node runs the replica; 'unkept' in JSON
       held       the replica is reserved for a node that is down, usually
                  because its data is there; see 'gary release', or
                  'gary promote' if the data is replicated
       withdrawn  the node has given up the replica
 
     Jobs show 'scheduled', 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner'
-    also runs replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image. The HOLDER of an
-    ADDRESS is the node that clients reach at that floating address.
+    also runs replicas, and a 'witness' has neither replicas nor copies of data. HELD BY lists the nodes that have an
+    image. The HOLDER of an ADDRESS is the node that clients reach at that floating address.
 
     For replicated data, each copy is listed with its age and its traffic. It is late if it is missing or older than
     max_data_loss.
@@ -72,9 +84,7 @@ def status(
     if as_json:
         print_json(answer)
         return
-    from gary.cli.output.status import status_page
-
-    show(status_page(answer, _losses(agent, name) if answer.get("replication") else ()))
+    show(_page(agent, answer, is_verbose=verbose))
     warn_about_networks(answer)
     if answer.get("upgrade_has_ended") is False:
         print_stderr("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")

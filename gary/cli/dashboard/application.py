@@ -123,7 +123,7 @@ def _services(app: str, status: Answer) -> Node:
 def _replicas(app: str, status: Answer) -> Node:
     def row(slot: Answer) -> list[Node]:
         logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
-        state = badge(_shortfall(status), "unassigned") if slot["state"] == "unkept" else badge(slot["state"])
+        state = badge(_shortfall(status), "unassigned") if slot["state"] == "unassigned" else badge(slot["state"])
         generation, reason = str(slot["generation"] or ""), reason_cell(slot["reason"])
         return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
 

@@ -9,11 +9,14 @@ from gary.cli.dashboard.elements import Command, Node, actions, badge, link, met
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import rows_of
 from gary.cli.output.problems import first_causes, lost_hosts, other_lines
+from gary.cli.output.ps import backup_age, client_addresses
 from gary.cli.output.sizes import format_size
+from gary.cli.protection import worst_outcomes
 from gary.cli.what_if import unlisted_lines
 from gary.core.commands.node_names import counted, listed
 from gary.shell_commands import shell_command
 
+_COLUMNS = ("Application", "State", "Healthy", "Address", "If a host dies", "Last backup", "Attention", "Stored on")
 _LIVE = ("alive", "suspect")
 
 
@@ -25,17 +28,17 @@ def overview_page(data: PageData) -> list[Node]:
     hosts = [node for node in data.nodes if node["status"] not in ("left", "expelled")]
     hosts.sort(key=lambda node: (node["status"] == "alive", not node.get("problems"), not node.get("drained")))
     loads = {row["node"]: row for row in rows_of(stats or {}, "hosts")}
-    headings = ("Host", "State", "Zone", "CPU", "Memory", "Containers", "If it dies")
+    headings = ("Host", "State", "Zone", "CPU", "Memory", "Disk", "Containers", "If it dies")
     lost, unlisted = lost_hosts(listing), unlisted_lines(listing)
-    rows = [*(_lost_row(id, names) for id, names in lost.items()), *map(_row, applications)]
+    outcomes = data.fetch(("outcomes",), lambda agent: worst_outcomes(agent.call, agent.call(ops.PS))) or {}
+    rows = [_lost_row(id, names) for id, names in lost.items()]
+    rows += [_row(row, outcomes.get(row["name"])) for row in applications]
     empty = note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy"))
     return [
         _totals(applications, len(lost), hosts),
         section(
             "Applications",
-            table("Applications", ("Application", "State", "Healthy", "Attention", "Stored on"), rows)
-            if rows
-            else None,
+            table("Applications", _COLUMNS, rows) if rows else None,
             None if rows or unlisted else empty,
             *map(note, unlisted),
         ),
@@ -89,16 +92,25 @@ def _application_rank(row: Answer) -> tuple[bool, bool, bool]:
     return row["state"] != "degraded", not _attention(row), row["state"] == "whole"
 
 
-def _row(row: Answer) -> list[Node]:
+def _row(row: Answer, outcome: str | None) -> list[Node]:
     stopped = [f"{counted(row['stopped'], 'service')} stopped"] if row.get("stopped") else []
     healthy = f"{row['healthy']} of {row['wanted']}"
     attention = "; ".join((*_attention(row), *stopped))
-    return [link(row["name"], "app", row["name"]), badge(row["state"]), healthy, attention, listed(row["members"], 3)]
+    name = link(row["name"], "app", row["name"])
+    protection = outcome, backup_age(row)
+    return [name, badge(row["state"]), healthy, _address(row), *protection, attention, listed(row["members"], 3)]
+
+
+def _address(row: Answer) -> Node:
+    if not (addresses := client_addresses(row)):
+        return None
+    first = tag("a", addresses[0], href=addresses[0], rel="noreferrer") if row.get("domains") else addresses[0]
+    return tag("span", first, f" and {len(addresses) - 1} more" if addresses[1:] else None)
 
 
 def _lost_row(id: str, hosts: list[str]) -> list[Node]:
     attention = tag("span", "It is stored only on hosts that are down. ", Command("gary doctor"))
-    return [f"deployment {id[:8]}", badge("down"), None, attention, listed(hosts, 3)]
+    return [f"deployment {id[:8]}", badge("down"), None, None, None, None, attention, listed(hosts, 3)]
 
 
 def _host_row(node: Answer, load: Answer) -> list[Node]:
@@ -112,6 +124,9 @@ def _host_row(node: Answer, load: Answer) -> list[Node]:
         used, total = load["memory_bytes"], load["memory_total_bytes"]
         cpu = meter(load["cpu_percent"] / 100, f"{load['cpu_percent']:.0f} % of {load['cpus']}")
         memory = meter(used / max(1, total), f"{format_size(used)} of {format_size(total)}")
+    disk: Node = None
+    if is_live and (total := load.get("disk_total_bytes")):
+        disk = meter(load["disk_bytes"] / total, f"{format_size(load['disk_bytes'])} of {format_size(total)}")
     what_if = link("What if?", "what-if", "node", name, aria_label=f"What if {name} dies?") if is_live else None
     undrain = Command(shell_command("gary undrain {}", name)) if is_live and node.get("drained") else None
     replace = (
@@ -120,4 +135,5 @@ def _host_row(node: Answer, load: Answer) -> list[Node]:
         else tag("small", "Once it is reinstalled: ", Command(shell_command("gary setup root@{}", name)))
     )
     containers = str(node["containers"]) if is_live else None
-    return [name, tag("span", state, undrain, replace), node["labels"].get("zone"), cpu, memory, containers, what_if]
+    zone = node["labels"].get("zone")
+    return [name, tag("span", state, undrain, replace), zone, cpu, memory, disk, containers, what_if]

@@ -1,4 +1,4 @@
-"""Build images with ``docker buildx``, or with ``docker build`` if buildx is missing, and show the build output.
+"""Build images with ``docker buildx``, or with ``docker build`` if buildx is missing, and show their progress.
 
 Each platform is built separately, because Docker's classic image store cannot hold multi-platform images.
 """
@@ -10,8 +10,8 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +19,7 @@ from gary.cli.failed_container_logs import plain
 from gary.cli.images.build_contexts import dockerfile
 from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
-from gary.cli.terminal import print_stderr, stderr_is_terminal
+from gary.cli.terminal import print_stderr, progress_message, stderr_is_terminal
 from gary.compose import Build
 from gary.compose.builds import SERVICE_CONTEXT_PREFIX
 from gary.core.host.capabilities import Capabilities
@@ -33,6 +33,7 @@ _SECRET_VARIABLE: Final = "GARY_BUILD_SECRET_"
 """The prefix of the environment variables that pass build secrets. Arguments would be visible to every user."""
 _LINES_KEPT: Final = 40
 _STEP: Final = re.compile(r"Step (\d+)/\d+ : ")
+_HEADING: Final = re.compile(r"(?:#\d+ (?=\[|exporting to)|(?=Step \d+/\d+ : ))(.*)")
 _LINE: Final = re.compile(r"^ *(\d+) \| >>> |parse error (?:on )?line (\d+)", re.MULTILINE)
 _QUOTED: Final = re.compile(r"^ > \[[^]]*\] (.*):$", re.MULTILINE)
 _VARIABLE: Final = re.compile(r"\$\{[^}]*\}|\$\w+")
@@ -55,10 +56,11 @@ def check_tool(builds: Sequence[Build], docker: Docker) -> None:
             raise build_error(build, f"uses {', '.join(keys)}, which requires docker buildx", "Install buildx")
 
 
-def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker) -> Built:
+def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker, *, is_verbose: bool = False) -> Built:
     """Build each image for the platforms in ``wanted``.
 
-    The engine's native platform is built last, so that the image's tag refers to that build afterwards.
+    The engine's native platform is built last, so that the image's tag refers to that build afterwards. The log
+    of a build is shown if it fails, or as it is written with ``is_verbose``.
     """
     images = {service.name: service.image for service in spec.services}
     platforms: dict[str, set[str]] = {image: set() for image in images.values()}
@@ -71,7 +73,8 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker)
         for build in {other.image: other for other in wanted if platform in platforms[other.image]}.values():
             name = _platform_tag(build.image, platform) if len(platforms[build.image]) > 1 else build.image
             print_stderr(f"building {build.image} for {platform}")
-            id = _build(build, command(build, platform, name, images, has_buildx=docker.has_buildx), platform, docker)
+            arguments = command(build, platform, name, images, has_buildx=docker.has_buildx)
+            id = _build(build, arguments, platform, docker, is_verbose=is_verbose)
             built[build.image].append(_verify_built(name, id, platform, docker))
     return built
 
@@ -133,21 +136,20 @@ def _platform_tag(image: str, platform: str) -> str:
     return f"{image}{'-' if ':' in image.rpartition('/')[2] else ':'}{platform.replace('/', '-')}"
 
 
-def _build(build: Build, arguments: Sequence[str], platform: str, docker: Docker) -> str:
+def _build(build: Build, arguments: Sequence[str], platform: str, docker: Docker, *, is_verbose: bool) -> str:
     """Run a build command, and return the image ID that Docker reports, or "" if it reports none."""
     # No subdirectory: Docker installed as a snap has a private /tmp, in which that directory would not exist.
     id_file = Path(tempfile.gettempdir(), f"gary-build-{os.urandom(8).hex()}")
     try:
-        _run(build, [*arguments[:-1], f"--iidfile={id_file}", arguments[-1]], platform, docker)
+        _run(build, [*arguments[:-1], f"--iidfile={id_file}", arguments[-1]], platform, docker, is_verbose=is_verbose)
         return id_file.read_text().strip() if id_file.exists() else ""
     finally:
         id_file.unlink(missing_ok=True)
 
 
-def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) -> None:
-    last, step = deque[str](maxlen=_LINES_KEPT), 0
+def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker, *, is_verbose: bool) -> None:
     # In a terminal, buildx draws its own progress and shows the failed step.
-    output = sys.stderr if docker.has_buildx and stderr_is_terminal() else subprocess.PIPE
+    output = sys.stderr if is_verbose and docker.has_buildx and stderr_is_terminal() else subprocess.PIPE
     with tempfile.TemporaryFile() as inline:
         inline.write(build.inline.encode())
         inline.seek(0)
@@ -158,12 +160,10 @@ def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) 
         with subprocess.Popen(
             arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
         ) as process:
-            for line in filter(None, map(str.rstrip, process.stdout or ())):
-                print_stderr(f"  {plain(line)}")
-                last.append(line)
-                if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
-                    step += 1
+            log, step = _follow(process.stdout or (), is_verbose=is_verbose)
     if process.returncode:
+        print_stderr(*(f"  {plain(line)}" for line in log if not is_verbose))
+        last = log[-_LINES_KEPT:]
         hint = f"see the build output above; fix the Dockerfile, or 'build' at {build.place.file}:{build.place.line}"
         if not Capabilities(docker.platform).runs(platform):
             hint += (
@@ -171,7 +171,25 @@ def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) 
                 "build.platforms"
             )
         message = f"the build of {build.service} failed{_failure_location(build, step, last)}; nothing was deployed"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": list(last)})
+        raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": last})
+
+
+def _follow(output: Iterable[str], *, is_verbose: bool) -> tuple[list[str], int]:
+    """Return a build's log, and the classic builder's last step. Meanwhile name each step that takes a while."""
+    log: list[str] = []
+    step, named = 0, set[str]()
+    with ExitStack() as progress:
+        for line in filter(None, map(str.rstrip, output)):
+            log.append(line)
+            if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
+                step += 1
+            if is_verbose:
+                print_stderr(f"  {plain(line)}")
+            elif (heading := _HEADING.match(line)) and line not in named:  # BuildKit repeats it after another step.
+                named.add(line)
+                progress.close()
+                progress.enter_context(progress_message(f"  {plain(heading[1])}"))
+    return log, step
 
 
 def _failure_location(build: Build, step: int, output: Iterable[str]) -> str:

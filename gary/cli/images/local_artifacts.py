@@ -37,6 +37,7 @@ def prepare_artifacts(
     dry_run: bool,
     kept: KeptImages | None = None,
     connection: socket.socket | None = None,
+    is_verbose: bool = False,
 ) -> LocalArtifacts:
     """Run the necessary builds, and return the images, files and registry credentials that the deploy can use.
 
@@ -55,7 +56,7 @@ def prepare_artifacts(
     due = build_plans.due(application, local_images, asked=build)
     if build is False:
         _check_built_before(application, local_images, agent)
-    built = _run_builds(due, spec, agent, docker, dry_run=dry_run) if due else {}
+    built = _run_builds(due, spec, agent, docker, dry_run=dry_run, is_verbose=is_verbose) if due else {}
     for image, variants in built.items():
         local_images[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
     own = frozenset(planned.image for planned in due)
@@ -70,7 +71,9 @@ def prepare_artifacts(
     )
 
 
-def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> Built:
+def _run_builds(
+    due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool, is_verbose: bool
+) -> Built:
     from gary.cli.images import build_contexts, build_platforms, building  # Most deploys build nothing.
 
     with progress_message("checking the build contexts"):
@@ -79,7 +82,7 @@ def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker,
     nodes = agent.call(ops.NODES).get("nodes", ())
     wanted = {build: build_platforms.platforms(build, spec, nodes) for build in due}
     if not dry_run:
-        return building.build_all(wanted, spec, docker)
+        return building.build_all(wanted, spec, docker, is_verbose=is_verbose)
     for build, platforms in wanted.items():
         plan = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
         print_stderr(f"{plan}; {build.service} would be updated if the image changes")

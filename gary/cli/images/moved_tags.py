@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gary.cli.client import Answer
 from gary.cli.exit_codes import BadInput
-from gary.cli.terminal import ask_yes_or_no, is_interactive, print_stderr, wrapped
+from gary.cli.terminal import ask_yes_or_no, is_interactive, print_stderr
 from gary.compose import Application
 from gary.core.client.local_artifacts import LocalArtifacts, RunningImage, TagsMoved
 from gary.identity import normalized_name
@@ -58,7 +58,7 @@ def deploy_checking_tags(
 def _ask(moved: Sequence[Answer], artifacts: LocalArtifacts) -> LocalArtifacts:
     kept = dict(artifacts.kept)
     for rows in _by_image(moved):
-        print_stderr(*wrapped(f"warning: {_warning(rows)}"))
+        print_stderr(f"warning: {_warning(rows)}")
         services = ", ".join(_services(rows))
         if not ask_yes_or_no(f"Use the new image for {services}? 'No' keeps the old one and deploys the rest."):
             kept |= dict.fromkeys(_services(rows))

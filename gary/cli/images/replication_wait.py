@@ -16,7 +16,7 @@ from gary.cli.deploy_wait import (
 )
 from gary.cli.exit_codes import NotConverged
 from gary.cli.output.images import replication_line, under_replicated
-from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr, wrapped
+from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr
 from gary.errors import GaryError
 from gary.shell_commands import shell_command
 
@@ -54,7 +54,7 @@ def wait_for_copies(
                 progressed_at, stored = clock(), transferred_bytes(status)
             if clock() - started >= PROGRESS_DELAY_S:
                 for line in (line for line in lines if line not in printed):
-                    print_stderr(*wrapped(line))
+                    print_stderr(line)
                 printed = lines
         if clock() - started >= timeout_s or clock() - progressed_at >= STALL_TIMEOUT_S:
             break
@@ -67,4 +67,4 @@ def wait_for_copies(
     head = f"{app}: too few nodes have a copy of its images or files after {clock() - started:.0f} s."
     follow = shell_command("gary status {} --watch", app)
     tail = f"The application stays deployed, and the nodes keep retrying. To follow it: {follow}"
-    raise NotConverged(head, *(part for line in lines for part in wrapped(f"  {line}")), tail)
+    raise NotConverged(head, *(f"  {line}" for line in lines), tail)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from gary import operations as ops
@@ -29,12 +29,14 @@ from gary.transfer.base import Blob
 class DeployBundle:
     """An application's spec, the large files to upload with it, and notes for the user.
 
-    ``notes`` is keyed by a mount's relative path (``Mount.beside``). General notes have the key "".
+    ``notes`` is keyed by a mount's relative path (``Mount.beside``). General notes have the key "". ``users`` has the
+    services that mount each such path.
     """
 
     spec: Spec
     blobs: tuple[Blob, ...] = ()
     notes: Mapping[str, list[str]] = field(default_factory=dict)
+    users: Mapping[str, Collection[str]] = field(default_factory=dict)
 
     def with_notes(self, answer: Answer) -> Answer:
         """Return the agent's response to a deploy with this bundle's notes added.
@@ -43,8 +45,23 @@ class DeployBundle:
         """
         answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
-        notes = [f"{shown_path(path)} {note}" if path else note for path in paths for note in self.notes[path]]
+        notes = [note for path in paths for note in self._notes_about(path)]
         return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer
+
+    def without_known_notes(self, answer: Answer) -> Answer:
+        """Leave out the notes about the paths that only services with unchanged mounts use."""
+        if (changed := answer.get("with_new_mounts")) is None:  # Gary 0.16 does not send them.
+            return answer
+        known = {
+            note
+            for path, names in self.users.items()
+            if set(names).isdisjoint(changed)
+            for note in self._notes_about(path)
+        }
+        return {**answer, "notes": [note for note in answer.get("notes", ()) if note not in known]}
+
+    def _notes_about(self, path: str) -> list[str]:
+        return [f"{shown_path(path)} {note}" if path else note for note in self.notes.get(path, ())]
 
 
 def create_bundle(
@@ -77,12 +94,16 @@ def create_bundle(
         return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(draft), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
+    users = {
+        mount.beside: [each.name for each in spec.services if mount.beside in (own.beside for own in each.mounts)]
+        for mount in _relative_mounts(spec)
+    }
     with progress_message("scanning relative bind mounts"):
         spec = _pack_mounts(spec, relative_mounts, planned)
     notes |= relative_mounts.notes
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
-    return DeployBundle(*artifacts.embed_small_files(spec), notes)
+    return DeployBundle(*artifacts.embed_small_files(spec), notes, users)
 
 
 def _with_caches(spec: Spec, with_partition: frozenset[str], agent: Client) -> Spec:

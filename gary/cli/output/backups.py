@@ -10,7 +10,6 @@ from gary.cli.client import Answer
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
-from gary.cli.terminal import wrapped
 from gary.shell_commands import shell_command
 
 _UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
@@ -87,8 +86,23 @@ def restored_lines(plan: Answer) -> list[str]:
     if missing := rows_of(plan, "missing"):
         lines += ["", "Still missing:"]
     for step in missing:
-        lines += [*wrapped(f"- {step.get('what')}:"), f"    {step.get('command')}"]
+        lines += [f"- {step.get('what')}:", f"    {step.get('command')}"]
     return lines
+
+
+def last_backup_line(status: Answer) -> str:
+    backup = as_mapping(status.get("backup"))
+    if not (last := as_mapping(backup.get("last"))):
+        return f"Last backup: none; to make one now, run: {shell_command('gary backup {}', status.get('name'))}"
+    upcoming = f"; next at {at}" if (at := _time(backup.get("next_at"))) else ""
+    return f"Last backup: {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}{upcoming}"
+
+
+def needs_backup_details(status: Answer) -> bool:
+    """Whether ``status_lines`` has more to say than ``last_backup_line``."""
+    backup, restore = as_mapping(status.get("backup")), as_mapping(status.get("restore"))
+    findings = *map(backup.get, ("is_overdue", "is_paused", "failure", "warning")), restore.get("waiting")
+    return any((*findings, restore.get("set_aside"), as_mapping(backup.get("check")).get("damage")))
 
 
 def status_lines(status: Answer) -> list[str]:

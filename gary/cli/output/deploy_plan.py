@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from gary.cli.client import Answer
-from gary.cli.output.cells import as_strings, cell, rows_of
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 
 _HOST_LOSS: Final = {
     "fails_over": "restarts on another host, from a copy of what it has written to disk",
@@ -50,7 +50,24 @@ def host_loss_lines(answer: Answer) -> list[str]:
         lines.append("  not checked: zones, and the capacity that other applications need; see 'gary what-if'")
     if services := list(as_strings(answer.get("address_changes"))):
         lines.append(f"  {address_change(services)}")
-    return ["if a host is lost:", *lines] if lines else []
+    return ["if a node is lost:", *lines] if lines else []
+
+
+def without_known_outcomes(answer: Answer) -> Answer:
+    """Leave out what an earlier deploy has already said about the loss of a host, unless it is a risk to data."""
+    before = as_mapping(answer.get("before"))
+    safe, changing = set(as_strings(before.get("fails_over"))), set(as_strings(before.get("address_changes")))
+
+    def is_known(row: Answer) -> bool:
+        return (
+            row.get("service") in safe and row.get("outcome") == "fails_over" and not (row.get("now") or "lacks" in row)
+        )
+
+    return {
+        **answer,
+        "host_loss": [row for row in rows_of(answer, "host_loss") if not is_known(row)],
+        "address_changes": [name for name in as_strings(answer.get("address_changes")) if name not in changing],
+    }
 
 
 def address_change(services: Sequence[str]) -> str:
@@ -59,7 +76,7 @@ def address_change(services: Sequence[str]) -> str:
 
 def failover_warnings(answer: Answer) -> list[str]:
     lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
-    return [f"with this change, {lowered} will no longer fail over if a host is lost"] if lowered else []
+    return [f"with this change, {lowered} will no longer fail over if a node is lost"] if lowered else []
 
 
 def warning_lines(answer: Answer) -> list[str]:

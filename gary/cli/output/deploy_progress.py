@@ -56,6 +56,10 @@ def service_summaries(answer: Answer) -> list[str]:
     return lines
 
 
+def url_lines(status: Answer) -> list[str]:
+    return [f"{cell(row.get('service'))} at https://{cell(row.get('domain'))}" for row in rows_of(status, "domains")]
+
+
 def address_lines(status: Answer, endpoints: Answer) -> list[str]:
     """Return lines with the hosts and ports at which an application's published ports can be reached.
 

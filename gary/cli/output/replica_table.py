@@ -26,13 +26,13 @@ def slots_table(answer: Answer, rows_max: int | None = None) -> RenderableType:
     Healthy replicas are omitted first. A line below the table counts the omitted replicas by state.
     """
     rows = displayed_slots(answer)
-    unkept = [index for index, row in enumerate(rows) if row.get("state") == "unkept"]
-    chosen = set(range(len(rows))).difference(unkept[_UNASSIGNED_SHOWN:])
+    unassigned = [index for index, row in enumerate(rows) if row.get("state") == "unassigned"]
+    chosen = set(range(len(rows))).difference(unassigned[_UNASSIGNED_SHOWN:])
     chosen = set(sorted(chosen, key=lambda index: (_sort_key(rows[index]), index))[:rows_max])
     omitted = Counter(cell(row.get("state")) for index, row in enumerate(rows) if index not in chosen)
-    omitted += Counter(unkept=sum(unlisted_counts(answer).values()))
+    omitted += Counter(unassigned=sum(unlisted_counts(answer).values()))
     table = TextTable(
-        *("SLOT", "STATE", "NODE", "CURRENT", "RESTARTS", "PORTS", "REASON"),
+        *("REPLICA", "STATE", "NODE", "CURRENT", "RESTARTS", "PORTS", "REASON"),
         prose=("PORTS",),
         spare=("RESTARTS", "CURRENT", "PORTS"),
     )
@@ -122,9 +122,10 @@ def _displayed(slot: Answer) -> Answer:
     if slot.get("state") == "failing" and reason_code(slot) == ReasonCode.STOPPED_BY_HAND:
         return {**slot, "state": "stopped", "reason": ""}
     reason = reason_cell(slot.get("reason"))
+    state = "unassigned" if slot.get("state") == "unkept" else slot.get("state")
     if slot.get("job") in ("completed", "scheduled") and reason_code(slot) == slot["job"]:
         reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.
-    return {**slot, "state": slot.get("job") or slot.get("state"), "reason": reason}
+    return {**slot, "state": slot.get("job") or state, "reason": reason}
 
 
 def _sort_key(slot: Answer) -> tuple[bool, bool]:

@@ -17,14 +17,23 @@ from gary.promotion_hints import PromotionHint, promotion_hint
 from gary.shell_commands import shell_command
 
 
-def replication_section(status: Answer) -> list[RenderableType]:
+def replication_section(status: Answer, *, with_settings: bool = True) -> list[RenderableType]:
     parts: list[RenderableType] = [Text("Replication")]
     for group in rows_of(status, "replication"):
-        parts.append(indented(_heading(group)))
+        parts.append(indented(_heading(group) if with_settings or group.get("mode") is None else slots_of(group)))
         if rows_of(group, "copies"):
             parts.append(Padding(_copies_table(group), (0, 0, 0, 4), expand=False))
-        parts += [Padding(Text(line), (0, 0, 0, 4), expand=False) for line in _notes(cell(status.get("name")), group)]
+        parts += [indented(f"  {line}") for line in _notes(cell(status.get("name")), group)]
     return parts
+
+
+def needs_replication_details(status: Answer) -> bool:
+    """Whether ``replication_section`` has more to say than that all copies are current."""
+    return any(
+        _notes(cell(status.get("name")), group)
+        or any(_copy_state(copy).style != GOOD for copy in rows_of(group, "copies"))
+        for group in rows_of(status, "replication")
+    )
 
 
 def _heading(group: Answer) -> str:

@@ -15,13 +15,16 @@ _RUNS_SHOWN = 10
 _STYLES = {"interrupted": PENDING, "missed": BAD}
 
 
-def schedule_parts(answer: Answer) -> list[RenderableType]:
-    """Return a line for each scheduled job and a table of the last runs, or nothing if there is no such job."""
+def schedule_parts(answer: Answer, *, with_runs: bool = True) -> list[RenderableType]:
+    """Return a line for each scheduled job and a table of the last runs, or nothing if there is no such job.
+
+    Without ``with_runs``, the table has only each job's last run.
+    """
     jobs = rows_of(answer, "schedules")
     if not jobs:
         return []
-    table = TextTable("SLOT", "SCHEDULED", "RESULT", "TOOK", "NODE", "REASON", prose=("REASON",), spare=("TOOK",))
-    runs = [run for job in jobs for run in rows_of(job, "runs")[:_RUNS_SHOWN]]
+    table = TextTable("REPLICA", "SCHEDULED", "RESULT", "TOOK", "NODE", "REASON", prose=("REASON",), spare=("TOOK",))
+    runs = [run for job in jobs for run in rows_of(job, "runs")[: _RUNS_SHOWN if with_runs else 1]]
     for run in runs:
         result = cell(run.get("result"))
         table.add(

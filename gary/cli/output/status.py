@@ -1,4 +1,4 @@
-"""The output of ``gary status``: its sections, and the tables of services, members and data."""
+"""The output of ``gary status --verbose``: its sections, and the tables of services, members and data."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from gary.cli.client import Answer
 from gary.cli.output.addresses import address_parts
 from gary.cli.output.backups import status_lines
 from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, local_time, ratio, rows_of, short_id
+from gary.cli.output.deploy_progress import url_lines
 from gary.cli.output.drills import drill_lines
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.moves import slots_of, step_line
@@ -39,7 +40,8 @@ def status_page(answer: Answer, losses: Sequence[str] = ()) -> RenderableType:
     )
     table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
     content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
-    parts: list[RenderableType] = [head, *map(indented, (*causes_with_fixes(answer), *other_titles(answer)))]
+    parts: list[RenderableType] = [head, *map(indented, url_lines(answer))]
+    parts += map(indented, (*causes_with_fixes(answer), *other_titles(answer)))
     parts += ["", *content, *address_parts(answer), "", _members_table(answer)]
     if rows_of(answer, "images"):
         parts += ["", images_table(answer)]
@@ -49,35 +51,35 @@ def status_page(answer: Answer, losses: Sequence[str] = ()) -> RenderableType:
         parts += ["", _data_table(answer)]
     if rows_of(answer, "replication"):
         parts += ["", *replication_section(answer)]
-    if losses:
-        parts += ["", Text("If a host or zone is lost"), *map(indented, losses)]
-    parts += schedule_parts(answer)
-    if lines := [f"{cell(row.get('name'))} on {cell(row.get('node'))}" for row in rows_of(answer, "one_offs")]:
-        parts += ["", Text("One-off containers"), *map(indented, lines)]
-    if moves := rows_of(answer, "moves"):
-        lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
-        parts += ["", Text("Moves", PENDING), *map(indented, lines)]
-    if lines := status_lines(answer):
-        parts += ["", Text("Backups"), *map(indented, lines)]
-    if lines := drill_lines(answer):
-        parts += ["", Text("Drills"), *map(indented, lines)]
-    if lines := _service_labels(answer):
-        parts += ["", Text("Labels"), *map(indented, lines)]
-    if keys := list(as_strings(answer.get("operators"))):
-        limits = {cell(row.get("key")): _limits(row) for row in rows_of(answer, "grants")}
-        parts += ["", Text("Operator keys with access through any node")]
-        parts += (Text(f"  {key}{limits.get(key, '')}") for key in keys)
-    if lines := _upgrade_waits(answer):
-        parts += ["", Text("Waiting for an upgrade", PENDING), *(Text(f"  {line}") for line in lines)]
-    if lines := rolling_update_status.lines(answer):
-        parts += ["", Text("Updates", PENDING), *map(indented, lines)]
-    if lines := [*problem_lines(answer), *map(replication_line, under_replicated(answer))]:
-        parts += ["", Text("Missing", BAD), *map(indented, lines)]
-    if lines := _violations(answer):
-        parts += ["", Text("Constraint violations", PENDING), *map(indented, lines)]
-    if lines := failed_container_logs.failing_checks(answer):
-        parts += ["", Text("Health check output", BAD), *map(indented, lines)]
-    return Group(*parts)
+    parts += section("If a host or zone is lost", losses)
+    parts += [*schedule_parts(answer), *activity_sections(answer)]
+    parts += section("Backups", status_lines(answer))
+    parts += section("Drills", drill_lines(answer))
+    parts += section("Labels", _service_labels(answer))
+    limits = {cell(row.get("key")): _limits(row) for row in rows_of(answer, "grants")}
+    keys = [key + limits.get(key, "") for key in as_strings(answer.get("operators"))]
+    return Group(*parts, *section("Operator keys with access through any node", keys), *trouble_sections(answer))
+
+
+def section(title: str, lines: Sequence[str], style: str = "") -> list[RenderableType]:
+    """Return a blank line, the title and the lines, or nothing if there are none."""
+    return ["", Text(title, style), *map(indented, lines)] if lines else []
+
+
+def activity_sections(answer: Answer) -> list[RenderableType]:
+    one_offs = [f"{cell(row.get('name'))} on {cell(row.get('node'))}" for row in rows_of(answer, "one_offs")]
+    moves = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in rows_of(answer, "moves")]
+    return [*section("One-off containers", one_offs), *section("Moves", moves, PENDING)]
+
+
+def trouble_sections(answer: Answer) -> list[RenderableType]:
+    return [
+        *section("Waiting for an upgrade", _upgrade_waits(answer), PENDING),
+        *section("Updates", rolling_update_status.lines(answer), PENDING),
+        *section("Missing", [*problem_lines(answer), *map(replication_line, under_replicated(answer))], BAD),
+        *section("Constraint violations", _violations(answer), PENDING),
+        *section("Health check output", failed_container_logs.failing_checks(answer), BAD),
+    ]
 
 
 def _violations(answer: Answer) -> list[str]:
@@ -111,10 +113,10 @@ def services_table(answer: Answer) -> RenderableType:
 
 def _members_table(answer: Answer) -> RenderableType:
     table = TextTable("MEMBER", "ROLE", "STATUS")
+    holders = {copy.get("node") for group in rows_of(answer, "replication") for copy in rows_of(group, "copies")}
     for row in rows_of(answer, "members"):
-        table.add(
-            cell(row.get("name") or short_id(row.get("node"))), cell(row.get("role")), styled_state(row.get("status"))
-        )
+        role = "keeps copies" if row.get("role") == "witness" and row.get("node") in holders else cell(row.get("role"))
+        table.add(cell(row.get("name") or short_id(row.get("node"))), role, styled_state(row.get("status")))
     return table
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
-from rich.console import RenderableType
-from rich.padding import Padding
+from rich.console import Console, ConsoleOptions
+from rich.segment import Segment
 from rich.text import Text
 
 from gary.cli.client import Answer
 from gary.cli.output.cells import cell
+from gary.cli.wrapping import wrapped
 
 GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
 _STYLES = {
@@ -33,7 +35,7 @@ _STYLES = {
     "degraded": BAD,
     "failing": BAD,
     "failed": BAD,
-    "unkept": BAD,
+    "unassigned": BAD,
     "dead": BAD,
     "down": BAD,
     "not kept": BAD,
@@ -64,5 +66,17 @@ def node_label(node: Answer) -> Text:
     )
 
 
-def indented(line: str) -> RenderableType:
-    return Padding(Text(line), (0, 0, 0, 2), expand=False)
+@dataclass(frozen=True, slots=True)
+class Paragraph:
+    """A line that is wrapped like those of ``print_stdout``. Rich would break a command or a long URL."""
+
+    line: str
+    style: str = ""
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        for part in wrapped(console.render_str(self.line).plain, options.max_width):
+            yield from (Segment(part, console.get_style(self.style or "none")), Segment.line())
+
+
+def indented(line: str) -> Paragraph:
+    return Paragraph(f"  {line}")

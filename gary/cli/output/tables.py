@@ -42,12 +42,11 @@ class TextTable:
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         wanted = [self._width(index) for index in range(len(self._headings))]
-        minimum = [
-            min(width, max(PROSE_WIDTH_MIN, cell_len(heading))) if heading in self._prose else width
-            for heading, width in zip(self._headings, wanted, strict=True)
-        ]
         shown = [index for index, heading in enumerate(self._headings) if heading not in self._spare]
-        free_width = options.max_width + GAP - sum(minimum[index] + GAP for index in shown)
+        for keeps_words in (True, False):
+            minimum = [min(width, self._minimum(index, keeps_words=keeps_words)) for index, width in enumerate(wanted)]
+            if (free_width := options.max_width + GAP - sum(minimum[index] + GAP for index in shown)) >= 0:
+                break
         if free_width < 0 and self._narrow is not None:
             yield self._narrow
             return
@@ -63,6 +62,14 @@ class TextTable:
     def _width(self, index: int) -> int:
         lines = (line for row in self._rows for line in row[index])
         return max(cell_len(self._headings[index]), *(line.cell_len for line in lines), 1)
+
+    def _minimum(self, index: int, *, keeps_words: bool) -> int:
+        """Return the width to which a column may be wrapped."""
+        heading = self._headings[index]
+        if heading not in self._prose:
+            return self._width(index)
+        words = (word for row in self._rows for line in row[index] for word in line.plain.split())
+        return max(PROSE_WIDTH_MIN, cell_len(heading), *map(cell_len, words if keeps_words else ()))
 
     def _grid(self, shown: Sequence[int], widths: Sequence[int] | None) -> Table:
         """Build the Rich table from the columns whose indexes are in ``shown``.

@@ -29,7 +29,7 @@ from gary.cli.setup.progress import Steps
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.setup.settings_file import with_settings
-from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.core.commands.node_names import counted
 from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
@@ -308,7 +308,7 @@ def _report(
     else:
         texts = [(name, "; ".join(filter(None, (f"{f['verdict']}: {f['what']}", f["remedy"])))) for name, f in findings]
         for text in dict.fromkeys(text for _, text in texts):
-            print_stderr(*wrapped(f"{', '.join(name for name, own in texts if own == text)}: {text}"))
+            print_stderr(f"{', '.join(name for name, own in texts if own == text)}: {text}")
         print_stdout(f"{counted(len(rows), 'host')} set up with Gary {__version__}{', with problems' * has_problems}")
         options = options_for_context(session.context)
         if not is_finished:

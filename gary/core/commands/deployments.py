@@ -295,9 +295,15 @@ def _plan_replication(
     planned["warnings"] += deploy_replication.replication_warnings(spec)
     waiting = {*seeding.waiting, *bound}
     planned["host_loss"] = deploy_replication.host_loss(spec, rooms, waiting)
-    if lowered := deploy_replication.stops_failing_over(old, rooms, planned["host_loss"]):
-        planned["stops_failing_over"] = lowered
     planned["address_changes"] = deploy_warnings.changing_addresses(spec, rooms, waiting)
+    if old is None:
+        return
+    before, now = map(
+        deploy_replication.failing_over, (deploy_replication.host_loss(old, rooms, ()), planned["host_loss"])
+    )
+    planned["before"] = {"fails_over": before, "address_changes": deploy_warnings.changing_addresses(old, rooms, set())}
+    if lowered := [row["service"] for row in planned["host_loss"] if row["service"] in set(before) - set(now)]:
+        planned["stops_failing_over"] = lowered
 
 
 def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Command, seeding: MountPlan) -> list[str]:
@@ -547,6 +553,7 @@ def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec)
         {"service": change.service, "action": change.action.value, "detail": change.detail}
         for change in specs.changes(old, new)
     ]
+    mounts_before = {service.name: service.mounts for service in old.services} if old else {}
     return {
         "name": new.name,
         "id": id,
@@ -554,6 +561,7 @@ def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec)
         "created": old is None,
         "changes": changes,
         "notes": [*unshared_data_notes(old, new), *deploy_notes(old, new), *client_notes(old, new)],
+        "with_new_mounts": [each.name for each in new.services if each.mounts != mounts_before.get(each.name, ())],
         "durable_on": [],
         # All live hosts are considered, because the replicas have not been placed yet.
         "without_network": networks.hosts_without(new.services, here.cluster.alive, here.cluster),

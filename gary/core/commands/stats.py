@@ -28,6 +28,7 @@ ANSWER_WAIT_S = 8.0
 """Longer than a measurement can take, so that a slow engine is not mistaken for an unreachable node."""
 
 _HOST: Json = {"cpu_percent": float, "cpus": int, "memory_bytes": int, "memory_total_bytes": int}
+_HOST |= {"disk_bytes": int, "disk_total_bytes": int}
 _LOAD: Json = {"cpu_percent": float, "memory_bytes": int, "memory_limit_bytes": int, "pids": int}
 _REPORT: Json = {
     "host": {**_HOST, "unavailable": str},

@@ -51,8 +51,12 @@ async def summary(here: CommandedNode, command: Command, deployment: Deployment)
 
 
 def _summarise(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
-    row = status_json.summary(deployment.state, deployment.view(), deployment.id, here.cluster.display_name)
-    row |= verdict(here, deployment, surveys)
+    state, names, now_s = deployment.state, here.cluster.display_name, here.clock.wall_s()
+    row = status_json.summary(state, deployment.view(), deployment.id, names) | verdict(here, deployment, surveys)
+    if backup := backup_status(state, now_s, names).get("backup"):
+        row["backup"] = {"last": backup["last"]}
+    if drills := drill_status(state, now_s, names).get("drills"):
+        row["drills"] = drills
     return row | GroupJson(here, deployment).summary(surveys) if surveys else row
 
 

@@ -120,12 +120,17 @@ class ListVolumes(IoRequest[VolumesSeen]):
 
 @dataclass(frozen=True, slots=True)
 class HostLoad:
-    """What a host uses now. ``cpu_percent`` is 100 if all its ``cpus`` are busy."""
+    """What a host uses now. ``cpu_percent`` is 100 if all its ``cpus`` are busy.
+
+    The disk is the fullest one of the agent and its engines. Blocks that are reserved for root count as used.
+    """
 
     cpu_percent: float
     cpus: int
     memory_bytes: int
     memory_total_bytes: int
+    disk_bytes: int = 0
+    disk_total_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -116,8 +116,8 @@ ANSWERS: dict[str, dict[str, object]] = {
 }
 _COMMANDS = {
     "nodes": ["nodes"],
-    "ps": ["ps"],
-    "status": ["status", "shop"],
+    "ps": ["ps", "--verbose"],
+    "status": ["status", "shop", "--verbose"],
     "promises": ["promises", "shop"],
     "endpoints": ["endpoints", "shop"],
     "release": ["release", "shop/web/1"],
@@ -137,7 +137,7 @@ _SHOWN = {
     "status": [
         "copies of its state: 1 (minimum 3)",
         "0.0.0.0:8080->80/tcp",
-        "web/2 unkept: last ran on [bold]node-b; 3 of 4 nodes declined: not enough memory (3)",
+        "web/2 unassigned: last ran on [bold]node-b; 3 of 4 nodes declined: not enough memory (3)",
     ],
     "promises": ["web/1", "node-b SAYS", "kept", "unknown"],
     "endpoints": ["web", "10.0.0.1:8080", "80/tcp"],
@@ -308,7 +308,7 @@ def test_a_deploy_that_does_not_converge_prints_the_response_then_an_error_in_js
     result = gary(agent, "deploy", compose_file, "--json", "--timeout", "0")
     answer, failure = map(json.loads, result.stdout.splitlines())
     assert (result.exit_code, answer, failure["error"]["code"]) == (1, DEPLOYED, "timeout")
-    assert "web/2 unkept" in failure["error"]["message"]
+    assert "web/2 unassigned" in failure["error"]["message"]
 
 
 def test_status_exits_with_zero_for_a_degraded_application(agent: AgentDouble, commands: PreparedCommands) -> None:
@@ -365,7 +365,8 @@ def test_deploy_prints_the_changes_and_waits_until_the_application_converges(
     result = gary(agent, "deploy", compose_file)
     assert result.exit_code == 0
     assert result.stdout.startswith("shop: created\n  + web: 2 replicas of nginx\nshop: whole, 2 healthy after ")
-    assert "saved on node-a, node-b" in result.stderr
+    assert "saved on" not in result.stderr
+    assert "saved on node-a, node-b" in gary(agent, "deploy", compose_file, "--verbose").stderr
     assert "web/2 starting on node-b\n" in result.stderr
     assert "web/2 healthy on node-b\n" in result.stderr
     op, args = commands.given[0]
@@ -644,7 +645,7 @@ def test_a_convergence_failure_lists_every_reason() -> None:
     assert str(caught.value).splitlines() == [
         "shop did not converge: nothing has changed for 15 s.",
         "  web/1 failing on node-a: the image 'ngix' is not on this host",
-        "  web/2 unkept: 3 of 4 nodes declined: full (1), label (2); next call in 8 s",
+        "  web/2 unassigned: 3 of 4 nodes declined: full (1), label (2); next call in 8 s",
         "Running replicas:",
         "  web: 1 of 3 healthy",
         "To see the container's logs, if it started: gary logs shop/web/1",

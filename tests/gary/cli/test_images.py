@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import itertools
 import json
 from pathlib import Path
@@ -110,6 +111,19 @@ def test_nothing_is_deployed_if_an_image_cannot_be_built(
     assert "deploy" not in dict(commands.asked)
 
 
+@pytest.mark.parametrize(("exit_code", "is_verbose", "lines"), [(0, False, 0), (1, False, 100), (0, True, 100)])
+def test_the_build_log_appears_in_full_only_if_the_build_fails_or_on_request(
+    home: Path, capsys: pytest.CaptureFixture[str], exit_code: int, is_verbose: bool, lines: int
+) -> None:
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    builds = f'[ $2 = version ] && exit; i=0; while [ $((i += 1)) -le 100 ]; do echo "#1 $i"; done; exit {exit_code}'
+    program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; *) {builds};; esac")
+    found = application("web: {build: .}", home)
+    with pytest.raises(CommandError) if exit_code else contextlib.nullcontext():
+        building.build_all({found.builds[0]: []}, found.spec, Docker(), is_verbose=is_verbose)
+    assert capsys.readouterr().err.splitlines()[1:] == [f"  #1 {number + 1}" for number in range(lines)]
+
+
 def test_an_image_built_for_the_wrong_platform_is_an_error(home: Path) -> None:
     inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
     program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; esac")
@@ -193,7 +207,9 @@ def test_status_shows_the_image_id_on_each_member(agent: AgentDouble, commands: 
     ids = {name: {"linux/amd64": "sha256:" + digit * 64} for name, digit in {"a": "1", "b": "2", "c": "2"}.items()}
     image = {"name": "nginx", "origin": "local", "held_by": ["a", "b", "c", "older"], "engine_ids": ids}
     commands.answers = {"status": WHOLE | {"services": [{"image": "nginx", "pin": pin}], "images": [image]}}
-    rows = [line.split() for line in gary(agent, "status", "shop").stdout.splitlines() if line.startswith("nginx")]
+    rows = [
+        line.split() for line in gary(agent, "status", "shop", "-v").stdout.splitlines() if line.startswith("nginx")
+    ]
     assert [(row[1], row[4:]) for row in rows] == [("1" * 12, ["a"]), ("2" * 12, ["b,", "c"]), ("0" * 12, ["older"])]
 
 

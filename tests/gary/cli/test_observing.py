@@ -114,7 +114,7 @@ def test_people_see_node_names_in_global_slots_and_json_keeps_the_ids(
         "events": [{"at": 1.0, "deployment": "shop", "slot": f"probe/{A}", "message": f"waiting for probe/{B}"}],
         "release": CommandError(ErrorCode.CONFLICT, f"cannot release probe/{A}", f"see 'gary logs shop/probe/{A}'"),
     }
-    status = gary(agent, "status", "shop").stdout
+    status = gary(agent, "status", "shop", "-v").stdout
     assert [line.split()[0] for line in status.splitlines() if "probe/" in line] == ["probe/alpha", "probe/zeta"]
     assert [op for op, _ in commands.given] == ["status", "nodes"]
     assert gary(agent, "logs", "shop").stdout == f"probe/alpha | probe/{A}\nprobe/zeta  | hello\n"

@@ -24,10 +24,10 @@ def test_a_deploy_of_stateful_services_ends_with_one_line_for_each_outcome_of_a_
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers = {"deploy": DEPLOYED, "status": WHOLE}
-    assert "if a host is lost" not in gary(agent, "deploy", compose_file).stderr
+    assert "if a node is lost" not in gary(agent, "deploy", compose_file).stderr
     rows = [{"service": name, "outcome": outcome.value} for outcome in HostLoss for name in "ab"]
     commands.answers["deploy"] = DEPLOYED | {"host_loss": rows}
-    lines = gary(agent, "deploy", compose_file, "--detach").stderr.partition("if a host is lost:\n")[2].splitlines()
+    lines = gary(agent, "deploy", compose_file, "--detach").stderr.partition("if a node is lost:\n")[2].splitlines()
     assert [line.partition(":")[0] for line in lines] == ["  a, b"] * len(HostLoss) + ["  not checked"]
 
 
@@ -88,8 +88,8 @@ def test_thousands_of_unassigned_slots_take_a_few_lines_even_from_an_older_agent
 ) -> None:
     status = a_status("degraded", *(a_slot(f"web/{index}", "unkept", "") for index in range(2000)))
     commands.answers = {"status": [CommandError(ErrorCode.BAD_REQUEST, "brief is unknown"), status]}
-    shown = gary(agent, "status", "shop").stdout
-    assert "and 1995 unkept" in shown
+    shown = gary(agent, "status", "shop", "--verbose").stdout
+    assert "and 1995 unassigned" in shown
     assert len(shown.splitlines()) < 30
 
 

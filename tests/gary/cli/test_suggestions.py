@@ -63,7 +63,7 @@ def test_unambiguous_aliases_and_omitted_arguments_are_accepted(
 ) -> None:
     commands.answers = {"ps": ONE, "status": WHOLE}
     assert gary(agent, *typed.split()).exit_code == 0
-    requested, arguments = commands.given[-1]
+    *_, (requested, arguments) = (each for each in commands.given if each[0] != "nodes" or operation == "nodes")
     assert (requested, arguments.get("app", SHOP)) == (operation, SHOP)
 
 

@@ -11,11 +11,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from rich.text import Text
 
 from gary.cli import terminal
 from gary.cli.escaping_console import EscapingConsole
+from gary.cli.output.styles import Paragraph
 from gary.cli.output.tables import TextTable
+from gary.cli.wrapping import wrapped
 from gary.daemon.log_format import JsonFormatter, TextFormatter, print_startup_error
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
@@ -106,12 +110,30 @@ def test_a_table_is_aligned_after_escaping(capsys: pytest.CaptureFixture[str]) -
     assert capsys.readouterr().out.splitlines()[2:] == rows
 
 
-def test_wrapping_keeps_a_suggested_command_on_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(terminal, "stderr_is_terminal", lambda: True)
+@pytest.mark.parametrize("write", [terminal.print_stdout, lambda line: terminal.show(Paragraph(line))])
+def test_wrapping_keeps_a_suggested_command_on_one_line(monkeypatch, capsys, write) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     monkeypatch.setenv("COLUMNS", "16")
     with terminal.suggesting("gary --socket s"):
-        lines = [terminal.displayed(line) for line in terminal.wrapped("run 'gary status shop' there, or try: gary ps")]
-    assert lines == ["run", "    'gary status shop' there,", "    or try:", "    gary --socket s ps"]
+        write("run 'gary status shop' there, or try: gary ps")
+    lines = capsys.readouterr().out.splitlines()
+    assert lines == ["run", "    'gary status shop'", "    there, or", "    try:", "    gary --socket s ps"]
+
+
+@given(
+    st.lists(st.sampled_from(["x-gary", "https://a.example.com/b-c", "Gary's", "it", "context:"])), st.integers(8, 40)
+)
+def test_wrapping_breaks_no_word_and_loses_none(words: list[str], width: int) -> None:
+    lines = wrapped(" ".join(words), width)
+    assert " ".join(lines).split() == words
+    assert all(len(line) <= width or len(line.split()) == 1 for line in lines)
+
+
+def test_a_table_wraps_between_words_while_its_longest_word_fits() -> None:
+    table = TextTable("A", "B", prose=("A", "B"))
+    table.add(f"see {(url := 'https://shop.example.com/a/long/path')} now", "some other words " * 3)
+    EscapingConsole(screen := io.StringIO(), terminal.displayed, width=60).print(table)
+    assert url in screen.getvalue()
 
 
 def test_escaped_text_keeps_its_colours() -> None:

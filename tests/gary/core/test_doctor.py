@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import socket
 import subprocess
 from contextlib import closing
@@ -312,11 +311,12 @@ def test_findings_are_printed_with_their_remedy_and_only_a_problem_fails_the_com
     finding = Finding("moon", verdict, "it is dark", "nobody sees", "light it")
     response = {"findings": [finding.to_json()]}
     with AgentDouble(tmp_path / "s", PreparedCommands({"doctor": response})) as agent:
-        shown, as_json = _gary(agent.socket_path), _gary(agent.socket_path, "--json")
+        shown, verbose, as_json = (_gary(agent.socket_path, *flags) for flags in ([], ["--verbose"], ["--json"]))
     assert (shown.exit_code, as_json.exit_code) == (code, code)
-    assert re.search(rf"^{sign} +moon +it is dark$", shown.stdout, re.MULTILINE)
-    assert ("light it" in shown.stdout) == (verdict is not OK)
-    assert "✓ ok" in shown.stdout, "the agent check passes"
+    assert f"{sign}: moon: it is dark" in verbose.stdout.splitlines()
+    listed = [f"{sign}: moon: it is dark", "  nobody sees", "  light it"]
+    listed.append("✓ 1 other check passed; --verbose lists them")
+    assert shown.stdout.splitlines() == (["✓ 2 checks passed; --verbose lists them"] if verdict is OK else listed)
     answer = json.loads(as_json.stdout)
     assert (answer["verdict"], answer["findings"][1]) == (verdict.value, finding.to_json())
 

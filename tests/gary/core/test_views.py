@@ -82,6 +82,10 @@ def test_a_summary_is_one_line() -> None:
         "healthy": 1,
         "exited": 0,
         "members": ["host-1", "host-2", "host-3"],
+        "nodes": ["host-1", "host-2"],
+        "domains": [],
+        "floating_addresses": [],
+        "ports": [],
     }
 
 

@@ -119,11 +119,9 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collecti
     return [{"service": service.name, **row(service)} for service in stateful]
 
 
-def stops_failing_over(old: Spec | None, rooms: Sequence[AvailableResources], planned: Sequence[Json]) -> list[str]:
-    """Return the services that fail over with ``old``, and do not according to the ``planned`` ``host_loss``."""
-    rows = host_loss(old, rooms, ()) if old else ()
-    before = {row["service"] for row in rows if row["outcome"] == HostLoss.FAILS_OVER}
-    return [row["service"] for row in planned if row["service"] in before and row["outcome"] != HostLoss.FAILS_OVER]
+def failing_over(rows: Sequence[Json]) -> list[str]:
+    """Return the services that fail over, according to the result of ``host_loss``."""
+    return [row["service"] for row in rows if row["outcome"] == HostLoss.FAILS_OVER]
 
 
 def newly_replicated(old: Spec | None, new: Spec) -> list[tuple[Service, ...]]:

@@ -20,6 +20,7 @@ class Finding:
     """One result of a ``gary doctor`` check.
 
     ``what`` describes what the check found, ``why`` explains why it matters, and ``remedy`` says how to fix it.
+    ``is_notable``: an operator should know it, although it is ``OK``.
     """
 
     check: str
@@ -27,9 +28,11 @@ class Finding:
     what: str
     why: str = ""
     remedy: str = ""
+    is_notable: bool = False
 
     def to_json(self) -> dict[str, object]:
-        return {**asdict(self), "verdict": self.verdict.value}
+        fields = {key: value for key, value in asdict(self).items() if key != "is_notable" or value}
+        return {**fields, "verdict": self.verdict.value}
 
 
 def worst(verdicts: Iterable[Severity]) -> Severity:
@@ -42,7 +45,8 @@ def finding_from(value: Mapping[str, object]) -> Finding:
     check, verdict, what, why, remedy = (
         str(value.get(name, "")) for name in ("check", "verdict", "what", "why", "remedy")
     )
-    return Finding(check, Severity(verdict) if verdict in set(Severity) else Severity.WARNING, what, why, remedy)
+    severity = Severity(verdict) if verdict in set(Severity) else Severity.WARNING
+    return Finding(check, severity, what, why, remedy, value.get("is_notable") is True)
 
 
 def severity_of(amount: float, low: float, minimum: float) -> Severity:

@@ -163,6 +163,6 @@ def host_access(facts: HostFacts) -> Iterable[Finding]:
     """Name the hosts on which any node can become root. That is the default, and so no problem."""
     if facts.accepting_host_access:
         what = f"any node can become root on {listed(facts.accepting_host_access)}"
-        yield Finding("host access", Severity.OK, f"{what}; 'gary setup --decline all' prevents that")
+        yield Finding("host access", Severity.OK, f"{what}; 'gary setup --decline all' prevents that", is_notable=True)
     elif facts.accepting_host_access is not None:
         yield Finding("host access", Severity.OK, "all live nodes decline host access")

@@ -25,6 +25,8 @@ from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
 
+QUIET_S = 1.0
+"""A request that takes less time needs no line of progress."""
 _NO_ANSWER = IoFailure("the engine did not return an image ID or digest")
 
 
@@ -44,9 +46,16 @@ class LookupContext:
     responder: Responder
 
     async def ask(self, node: NodeId, question: ImageIoRequest, progress: str = "") -> Answer:
-        if progress:
-            self.responder.item({"progress": progress})
-        return await ask_engine(self.here, node, self.deployment, question)
+        async def tell_if_slow() -> None:
+            await self.here.tasks.sleep(QUIET_S)
+            if progress:
+                self.responder.item({"progress": progress})
+
+        telling = self.here.tasks.start(tell_if_slow())
+        try:
+            return await ask_engine(self.here, node, self.deployment, question)
+        finally:
+            telling.cancel()
 
 
 async def look_up(

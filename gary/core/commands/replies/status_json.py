@@ -273,6 +273,14 @@ def _claim_commands(state: State) -> set[str]:
     return {service.address_claim for service in state.services.values() if service.address_claim}
 
 
+def _domains(state: State) -> list[Json]:
+    from gary.spec.domains import declared_domains, https_domains
+
+    assert state.spec is not None
+    declared = ((domain, service.name) for service in state.services.values() for domain in declared_domains(service))
+    return [{"domain": domain, "service": name} for domain, name in sorted({*declared, *https_domains(state.spec)})]
+
+
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> Json:
     """Build one row of ``gary ps``. A completed job counts as ``healthy``, other completed services as ``exited``."""
     assert state.effective is not None
@@ -290,6 +298,10 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
         "healthy": len(healthy) - len(exited),
         "exited": len(exited),
         "members": sorted(names(node) for node in live_members(state, view)),
+        "nodes": sorted({names(each.holder.node) for each in current_assignments(state, view).values() if each.holder}),
+        "domains": _domains(state),
+        "floating_addresses": list(state.address_users),
+        "ports": sorted({port.host for service in services for port in (*service.fixed_ports, *service.ingress)}),
         **network(state, view, names),
         **secret(state, view),
     }
@@ -363,6 +375,7 @@ def status(
             for service in state.services.values()
         ],
         "slots": slots,
+        "domains": _domains(state),
         "failures": sorted(
             (
                 {**failure, "node_name": names(node)}
