@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from gary.core.io.io_requests import IoFailure, NotificationRequest
-from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, Message, SendMessage
+from gary.core.io.io_requests import DiskSpace, IoFailure, NotificationRequest
+from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, Message, SendMessage
 from simulations.host import Host
 
 SEND_S = 1.0

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from gary.core.notifications.io_requests import DiskSpace
+from gary.core.io.io_requests import DiskSpace
 from gary.engine import engine_directories
 from gary.runtime.base import CheckedRuntime, ContainerRuntime
 

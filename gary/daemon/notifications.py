@@ -11,8 +11,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from gary.child_processes import start_module
-from gary.core.io.io_requests import IoFailure
-from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, MeasureDisks, SendMessage
+from gary.core.io.io_requests import DiskSpace, IoFailure
+from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, MeasureDisks, SendMessage
 from gary.daemon.disk_space import disk_spaces
 from gary.daemon.io_failures import fails_with
 from gary.runtime.base import ContainerRuntime

@@ -119,6 +119,17 @@ class ListVolumes(IoRequest[VolumesSeen]):
 
 
 @dataclass(frozen=True, slots=True)
+class DiskSpace:
+    """The file system of ``path``. ``total_files`` is 0 if it has no limit on inodes."""
+
+    path: str
+    free_bytes: int
+    total_bytes: int
+    free_files: int = 0
+    total_files: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class HostLoad:
     """What a host uses now. ``cpu_percent`` is 100 if all its ``cpus`` are busy.
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.problems import host_problems, last_overload, of_overloads
 from gary.core.host.conditions import OVERLOAD_S
-from gary.core.notifications.io_requests import DiskSpace
+from gary.core.io.io_requests import DiskSpace
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import Alert, Kind, Subject
 from gary.core.trust.hold_texts import HOLD_EFFECT

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from gary.core.io.io_requests import NotificationRequest
+from gary.core.io.io_requests import DiskSpace, NotificationRequest
 
 SEND_TIMEOUT_S = 20.0
 
@@ -39,17 +39,6 @@ class SendMessage(NotificationRequest[None]):
 
     url: str = field(repr=False)
     message: Message | None
-
-
-@dataclass(frozen=True, slots=True)
-class DiskSpace:
-    """The file system of ``path``. ``total_files`` is 0 if it has no limit on inodes."""
-
-    path: str
-    free_bytes: int
-    total_bytes: int
-    free_files: int = 0
-    total_files: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,9 @@ from gary.core.deployments.data.backup_history import backup_of, is_overdue, las
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.io.io_requests import DiskSpace
 from gary.core.notifications import application_alerts, host_alerts
-from gary.core.notifications.io_requests import DiskSpace, MeasureDisks, SendMessage
+from gary.core.notifications.io_requests import MeasureDisks, SendMessage
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import (
     Alert,

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from gary.core.failover.protocol import Record, Term
 from gary.core.failover.records import GroupEntry, Takeover, decode_entry, encode_entry
+from gary.core.io.io_requests import DiskSpace
 from gary.core.notifications.host_alerts import of_disks
-from gary.core.notifications.io_requests import DiskSpace
 from gary.core.notifications.notices import (
     CLEAR,
     TURN_S,
