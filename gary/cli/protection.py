@@ -57,7 +57,9 @@ def worst_outcomes(call: Call, listing: Answer) -> dict[str, str]:
     except CommandError:
         return {}
     found = [each for node in facts.names for each in predict(facts.nodes, facts.applications, [node])]
-    best_first = sorted(found, key=lambda each: list(Outcome).index(each.outcome), reverse=True)
+    best_first = sorted(
+        found, key=lambda each: (list(Outcome).index(each.outcome), service_of(each.slot)), reverse=True
+    )
     return {each.application: _phrase(each) for each in best_first if each.outcome is not Outcome.ENDS}
 
 

@@ -7,15 +7,16 @@ from dataclasses import replace
 from typing import Final
 
 from gary.compose import keys, values
-from gary.compose.errors import InvalidValue, Place, Problems
+from gary.compose.errors import InvalidValue, Place, Problems, WarnAt
 from gary.compose.merge import merged_tables
 from gary.compose.readers import is_null, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
+from gary.shell_commands import shell_command
+from gary.spec import Spec, sources
 
 _OF_SERVICE: Final = (
     "environment",
     "env_file",
-    "volumes",
     "volumes_from",
     "secrets",
     "configs",
@@ -28,7 +29,7 @@ _OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data",
 
 
 def with_pre_start_jobs(
-    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems
+    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems, warn: WarnAt
 ) -> tuple[Table, dict[str, str]]:
     """Return ``tree`` with a service for each hook, and a map from each new service to the one that has the hook.
 
@@ -52,12 +53,25 @@ def with_pre_start_jobs(
             problems.count(hook.place, values=size, characters=characters)
             services[job_name], owners[job_name], previous = Entry(hook.place, job), name, job_name
         services[name] = replace(entry, value=_after(previous, service))
+        if previous and any(map(_is_anonymous, _volumes(service))):
+            warn(listed.place, f"the hooks of {name} do not see its anonymous volumes; give those a name to share them")
     return with_value(tree, "services", replace(written, entries=services)), owners
+
+
+def warn_about_shared_data(spec: Spec, tree: Table, owners: Mapping[str, str], warn: WarnAt) -> None:
+    """Compose stops a service before its hooks run. Gary keeps the old version until the new one can start."""
+    for job in (each for each in spec.services if each.name in owners and sources(each)):
+        name, stop = owners[job.name], shell_command("gary stop {}/{}", spec.name, owners[job.name])
+        reason = f"unlike in Compose, a hook runs again while the old version of {name} still uses their data"
+        warn(entries_under(tree, "services")[job.name].place, f"{reason}; if that is not safe, first run: {stop}")
 
 
 def _after(job_name: str, service: Table) -> Table:
     place = service.place
-    condition = _table(place, {"condition": Text(place, "service_completed_successfully")})
+    # As in Compose, a changed hook also replaces what comes after it.
+    condition = _table(
+        place, {"condition": Text(place, "service_completed_successfully"), "restart": Text(place, "true")}
+    )
     waiting = _table(place, {"depends_on": _table(place, {job_name: condition})})
     return merged_tables(service, waiting, keys.SERVICE) if job_name else service
 
@@ -68,6 +82,7 @@ def _job(service: Table, hook: Table, built_image: str, problems: Problems) -> T
     if (each := own.pop("per_replica", None)) and problems.read(parsed(values.flag), each.value, False):
         problems.add(each.place, "a hook cannot run for each replica, as in Compose", "Remove per_replica")
     inherited = _only(service, _OF_SERVICE) | {"x-gary": _table(place, _only(under(service, "x-gary"), _OF_DATA))}
+    inherited["volumes"] = Items(place, tuple(each for each in _volumes(service) if not _is_anonymous(each)))
     if "image" not in own:
         inherited |= {"image": Text(place, built_image)} if "build" in service.entries else {}
         inherited |= _only(service, _OF_IMAGE)
@@ -80,6 +95,18 @@ def _job(service: Table, hook: Table, built_image: str, problems: Problems) -> T
     is_global = isinstance(mode, Text) and mode.text.startswith("global")
     inherited["deploy"] = _table(place, {**deploy, "mode": Text(place, "global")} if is_global else deploy)
     return merged_tables(_table(place, inherited), Table(place, own), keys.SERVICE)
+
+
+def _volumes(service: Table) -> tuple[Node, ...]:
+    node = under(service, "volumes")
+    return node.items if isinstance(node, Items) else ()
+
+
+def _is_anonymous(mount: Node) -> bool:
+    if isinstance(mount, Text):
+        return ":" not in mount.text
+    kind = under(mount, "type")
+    return isinstance(kind, Text) and kind.text == "volume" and under(mount, "source") is None
 
 
 def _only(node: Node | None, wanted: Iterable[str]) -> dict[str, Node]:

@@ -153,7 +153,8 @@ def deploy(
     If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
     or with --yes, it uses the new image and prints a warning.
 
-    A note appears only when its cause is new, and the build log only if the build fails. --verbose shows both always.
+    A note appears only when its cause is new, and the build log only if the build fails. --verbose shows the log, where
+    the deployment is saved, and what the loss of a node does to each service.
 
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.

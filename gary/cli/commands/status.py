@@ -37,7 +37,7 @@ def status(
     context: typer.Context,
     app: OptionalApp = None,
     watch: Annotated[
-        bool, typer.Option("--watch", "-w", help="Refresh the status whenever it changes, until Ctrl-C.")
+        bool, typer.Option("--watch", "-w", help="Show each replica, and follow its changes until Ctrl-C.")
     ] = False,
     as_json: AsJson = False,
     verbose: Verbose = False,

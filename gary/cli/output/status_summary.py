@@ -46,11 +46,10 @@ def _heading(answer: Answer) -> Text:
     name, services = (cell(answer.get("name")), "bold"), rows_of(answer, "services")
     if answer.get("state") == "whole" and services and all(row.get("stopped") for row in services):
         return Text.assemble(name, " is ", styled_state("stopped"))
-    jobs = {slot.get("service") for slot in rows_of(answer, "slots") if slot.get("job")}
-    servers = [row for row in services if row.get("name") not in jobs]
-    wanted = sum(row.get("wanted", 0) - row.get("exited", 0) for row in servers)
-    healthy = sum(row.get("healthy", 0) - row.get("exited", 0) for row in servers)
-    counts = f": {healthy} of {counted(wanted, 'replica')} healthy" if wanted else ""
+    wanted = sum(row.get("wanted", 0) for row in services)
+    healthy = sum(row.get("healthy", 0) for row in services)
+    has_ended = any(slot.get("job") for slot in rows_of(answer, "slots")) or any(row.get("exited") for row in services)
+    counts = f": {healthy} of {counted(wanted, 'replica')} healthy{' or done' * has_ended}" if wanted else ""
     return Text.assemble(name, " is ", styled_state(answer.get("state")), counts)
 
 

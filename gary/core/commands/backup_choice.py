@@ -23,6 +23,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, Snapshot
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 from gary.spec import Backup
 from gary.spec.repositories import Backend, backend_of
 
@@ -113,7 +114,8 @@ def choose_backup(
     found = [backup for backup in backups_of(name, snapshots) if id in ("", backup.name.id)]
     if not found:
         others = sorted({backup.name.application for backup in catalog.complete_backups(snapshots)})
-        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else "check its address"
+        first = f"check its address, or make the first backup with: {shell_command('gary backup {}', name)}"
+        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else first
         message = f"the repository has no complete backup {id + ' ' if id else ''}of {name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, hint)
     if chosen := found[0] if id else default_backup(found, access.deployment, lineage):

@@ -73,6 +73,21 @@ def test_the_hook_of_a_global_service_runs_on_the_same_nodes() -> None:
     assert (found["a-pre-start-1"].mode, found["a-pre-start-1"].constraints) == (Mode.GLOBAL, found["a"].constraints)
 
 
+def test_a_changed_hook_replaces_its_service() -> None:
+    assert services_of(FILE)["web"] != services_of(FILE.replace("migrate --all", "migrate"))["web"]
+
+
+@pytest.mark.parametrize(
+    ("volume", "warning", "mounts"),
+    [("/data", "do not see its anonymous", 0), ("/a:/data", "gary stop app/a", 1), ("/a:/data:ro", "", 1)],
+)
+def test_what_differs_from_compose_for_the_data_is_a_warning(volume: str, warning: str, mounts: int) -> None:
+    text, found = f"services: {{a: {{image: x, volumes: ['{volume}'], pre_start: [{{}}, {{}}]}}}}", []
+    spec = load(Path("/srv/app/compose.yaml"), {}, text=text, warn=found.append)
+    assert [warning in each.reason for each in found] == [True] * bool(warning)
+    assert len(spec.service("a-pre-start-1").mounts) == mounts
+
+
 def test_a_skipped_service_has_no_hooks() -> None:
     assert [*services_of("services: {a: {image: x, profiles: [p], pre_start: [command: go]}, b: {image: x}}")] == ["b"]
 

@@ -20,6 +20,7 @@ from gary.core.deployments.scheduling.placement import (
     requirement,
     unmet_constraint,
 )
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.identity import Slot, service_of
@@ -104,7 +105,10 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
 def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained: Set[str] = frozenset()) -> list[str]:
     """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
     bound = _bound_services(spec, rooms)
-    return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in explained]
+    jobs, sharing = {each.name for each in spec.services if is_job(spec, each)}, specs.sharing(spec)
+    # The warning about a service covers the jobs that prepare its data.
+    skipped = {*explained, *(name for name in jobs if (bound.keys() - jobs) & set(sharing.get(name, ())))}
+    return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in skipped]
 
 
 def adoption_warnings(spec: Spec, adopted: Iterable[Slot]) -> dict[str, str]:

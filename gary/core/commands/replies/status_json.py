@@ -475,6 +475,7 @@ def missing(
             if (
                 assignment.places
                 and slot not in replicated
+                and service_of(slot) not in jobs.names(state)  # Another host would not help a failed migration.
                 and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
             ):
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"

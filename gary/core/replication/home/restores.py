@@ -15,7 +15,7 @@ from gary.core.replication.store.history import is_in_lineage, sources_at
 from gary.core.replication.transfers import Transfers
 from gary.identity import NodeId
 
-STOPPED_FOR_IMPORT = "stopped while its data is moved into replicated storage"
+STOPPED_FOR_IMPORT = "waiting while its data is moved into replicated storage"
 
 
 class Restore(HomeOperation):
