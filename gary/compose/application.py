@@ -24,7 +24,7 @@ from gary.compose.networks import (
     read_networks,
     with_ingress_networks,
 )
-from gary.compose.pre_start import warn_about_shared_data, with_pre_start_jobs
+from gary.compose.pre_start import with_pre_start_jobs
 from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
 from gary.compose.redaction import FileValue
@@ -128,9 +128,8 @@ def read(
         tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _inactive_services(tree.entries, set(active_profiles), service, problems, warn)
-        tree, hooks = _with_hooks(chosen, tree, assembly, left_out, renamed)
+        tree = _with_hooks(chosen, tree, assembly, left_out, renamed)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
-        warn_about_shared_data(spec, tree, hooks, assembly.warn)
     except InvalidValue as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
         raise ComposeErrors(with_syntax_hints(problems.errors, assembly.texts)) from wrong
@@ -169,14 +168,14 @@ def _default_image(app: str, service: str, renamed: Mapping[str, str]) -> str:
 
 def _with_hooks(
     app: str, tree: Table, assembly: Assembly, left_out: frozenset[str], renamed: Mapping[str, str]
-) -> tuple[Table, dict[str, str]]:
+) -> Table:
     tree, owners = with_pre_start_jobs(
         tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems, assembly.warn
     )
     for job, owner in owners.items():
         if lookup := assembly.lookups.get(renamed.get(owner, owner)):
             assembly.lookups[job] = lookup
-    return tree, owners
+    return tree
 
 
 def _application(

@@ -413,8 +413,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "pre_start": Supported(
             "Containers that must succeed, one after another, before the service starts. Each becomes a "
             "[job](../concepts.md#jobs) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
-            "named volumes and bind mounts. It runs again when these, its image or the hook change, while the "
-            "service's old version still runs."
+            "named volumes and bind mounts. It runs again when these, its image or the hook change. If the "
+            "service has data, its old version stops first."
         ),
         "pre_stop": Supported(
             "Commands that run before Gary stops a container, within `stop_grace_period`. The container is stopped "

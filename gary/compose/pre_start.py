@@ -1,4 +1,4 @@
-"""Rewrite each ``pre_start`` hook as a job that its service waits for. Nodes then need to know nothing about hooks."""
+"""Rewrite each ``pre_start`` hook as a job that its service waits for. The spec then needs no key for hooks."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from gary.compose.errors import InvalidValue, Place, Problems, WarnAt
 from gary.compose.merge import merged_tables
 from gary.compose.readers import is_null, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
-from gary.shell_commands import shell_command
-from gary.spec import Spec, sources
+from gary.spec.hooks import hook_name
 
 _OF_SERVICE: Final = (
     "environment",
@@ -46,7 +45,7 @@ def with_pre_start_jobs(
         assert isinstance(service, Table)
         previous = ""
         for number, hook in enumerate(problems.read(lambda node: read_list(node, problems, table), listed, ()), 1):
-            if (job_name := f"{name}-pre-start-{number}") in services:
+            if (job_name := hook_name(name, number)) in services:
                 raise InvalidValue(hook.place, f"this hook becomes the job {job_name}", "Rename the other service")
             job = _after(previous, _job(service, hook, default_image(name), problems))
             size, characters = extent(job)
@@ -56,14 +55,6 @@ def with_pre_start_jobs(
         if previous and any(map(_is_anonymous, _volumes(service))):
             warn(listed.place, f"the hooks of {name} do not see its anonymous volumes; give those a name to share them")
     return with_value(tree, "services", replace(written, entries=services)), owners
-
-
-def warn_about_shared_data(spec: Spec, tree: Table, owners: Mapping[str, str], warn: WarnAt) -> None:
-    """Compose stops a service before its hooks run. Gary keeps the old version until the new one can start."""
-    for job in (each for each in spec.services if each.name in owners and sources(each)):
-        name, stop = owners[job.name], shell_command("gary stop {}/{}", spec.name, owners[job.name])
-        reason = f"unlike in Compose, a hook runs again while the old version of {name} still uses their data"
-        warn(entries_under(tree, "services")[job.name].place, f"{reason}; if that is not safe, first run: {stop}")
 
 
 def _after(job_name: str, service: Table) -> Table:

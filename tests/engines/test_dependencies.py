@@ -35,20 +35,21 @@ def test_a_migration_waits_for_its_database_and_finishes_before_the_application_
     assert migration["FinishedAt"] < web["StartedAt"]
 
 
-def test_pre_start_hooks_prepare_the_volume_in_order_and_a_failed_one_keeps_the_old_version(hosts: Cluster) -> None:
+def test_pre_start_hooks_prepare_the_volume_in_order_while_their_service_is_stopped(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1)
 
     def shop(second_hook: str) -> dict:
         hooks = [{"command": ["sh", "-c", each]} for each in ("echo $$WORD >> /data/log", second_hook)]
-        web = service(host, "sh", "-c", "cat /data/log; echo web >> /data/log; sleep 1000")
-        web |= {"user": "70", "environment": {"WORD": "first"}, "volumes": ["data:/data"], "pre_start": hooks}
+        run = "trap 'sleep 1; echo stopped >> /data/log; exit' TERM; echo web >> /data/log; sleep 1000 & wait"
+        web = service(host, "sh", "-c", run) | {"stop_signal": "SIGTERM", "user": "70"}
+        web |= {"environment": {"WORD": "first"}, "volumes": ["data:/data"], "pre_start": hooks}
         return {"name": "shop", "services": {"web": web}, "volumes": {"data": {}}}
 
     hosts.deploy(host, shop("echo second >> /data/log; chown 70 /data/log"))
+    hosts.deploy(host, shop("echo changed >> /data/log"))
     (running,) = host.running()
-    assert host.docker("exec", running.id, "cat", "/data/log").split() == ["first", "second", "web"]
-    assert host.agent.run("deploy", str(hosts.write(shop("exit 7"))), "--replace").exit_code == 7
-    assert [each.id for each in host.running()] == [running.id]
+    lines = host.docker("exec", running.id, "cat", "/data/log").split()
+    assert lines == ["first", "second", "web", "stopped", "changed", "web"]
 
 
 def test_a_client_without_restarts_comes_back_with_its_database(hosts: Cluster) -> None:

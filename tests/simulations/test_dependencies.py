@@ -79,7 +79,7 @@ def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Clust
     deploy(cluster, MIGRATE="bad", WEB="2")
     cluster.run(60.0)
     waiting = "before its update it waits for migrate/1"
-    assert web(cluster) == ("healthy", False, f"{waiting}, which is failing: see 'gary logs'")
+    assert web(cluster) == ("healthy", False, f"{waiting}, which is failing")
     assert deploy_progress(cluster) is Progress.JOB_FAILED
     assert growth(cluster, 70.0) == []
     deploy(cluster, MIGRATE="2", WEB="2")

@@ -79,7 +79,7 @@ def test_a_changed_hook_replaces_its_service() -> None:
 
 @pytest.mark.parametrize(
     ("volume", "warning", "mounts"),
-    [("/data", "do not see its anonymous", 0), ("/a:/data", "gary stop app/a", 1), ("/a:/data:ro", "", 1)],
+    [("/data", "do not see its anonymous", 0), ("/a:/data", "", 1)],
 )
 def test_what_differs_from_compose_for_the_data_is_a_warning(volume: str, warning: str, mounts: int) -> None:
     text, found = f"services: {{a: {{image: x, volumes: ['{volume}'], pre_start: [{{}}, {{}}]}}}}", []

@@ -1,14 +1,23 @@
-"""Evaluate ``depends_on``: decide which other slots a slot must wait for before it starts or is updated. No IO."""
+"""Evaluate ``depends_on``: decide which other slots a slot must wait for before it starts or is updated. No IO.
+
+A replica's old version normally keeps running until its dependencies are met. ``pre_start`` hooks that share its data
+are the exception. As in Compose, the old version stops first, then the hooks run, and then the new version starts.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode, waiting_for
+from gary.runtime.base import ContainerState
 from gary.spec import Condition, Dependency
+from gary.spec.hooks import exclusive_hook, owner_of
 
 _HAS_STARTED = (ReasonCode.STARTED, ReasonCode.EXITED, ReasonCode.UNHEALTHY)
 _CONDITION_TEXTS = {
@@ -18,32 +27,58 @@ _CONDITION_TEXTS = {
 }
 
 
-def awaited(state: State, view: ClusterView, slot: Slot) -> str:
+def awaited(state: State, view: ClusterView, slot: Slot, ignored: str = "") -> str:
     """Return a message about the first unmet ``depends_on`` condition of ``slot``; empty if all are met.
 
-    A service that is being rolled back does not wait for its dependencies.
+    A service that is being rolled back does not wait for its dependencies. Nor is the service ``ignored`` awaited.
     """
     service = state.service(slot)
     if service is None or not service.depends_on or service.name in state.rolled_back:
         return ""
-    return _first_unmet(state, view, service.name)
+    return next((reason for name, reason in _all_unmet(state, view, service.name).items() if name != ignored), "")
 
 
 @cached_per_view
-def _first_unmet(state: State, view: ClusterView, name: str) -> str:
+def _all_unmet(state: State, view: ClusterView, name: str) -> dict[str, str]:
+    found = {}
     for dependency in state.services[name].depends_on:
         for other in current_slots(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
-                return reason
-    return ""
+                found[dependency.service] = reason
+                break
+    return found
+
+
+def awaited_before_update(state: State, view: ClusterView, slot: Slot) -> str:
+    """Return the unmet ``depends_on`` condition that keeps the slot's old version running; empty if there is none."""
+    service = state.service(slot)
+    return "" if service is None else awaited(state, view, slot, ignored=exclusive_hook(service))
 
 
 def awaited_before_start(state: State, view: ClusterView, own: Promise) -> str:
     """Return the unmet ``depends_on`` condition that blocks a container start; empty if there is none.
 
-    A slot that has already been healthy, on this node or on a lost one, is left to ``dependency_outages``.
+    A slot that has already been healthy, on this node or on a lost one, is left to ``dependency_outages``. A hook that
+    shares the slot's data is awaited before every start, also in a rollback.
     """
-    return "" if has_been_healthy(state, own) else awaited(state, view, own.slot)
+    reason = "" if has_been_healthy(state, own) else awaited(state, view, own.slot)
+    service = state.service(own.slot)
+    if not reason and service is not None and (hook := exclusive_hook(service)):
+        return _all_unmet(state, view, service.name).get(hook, "")
+    return reason
+
+
+def awaited_stop(state: State, hook: Slot, containers: Callable[[], Containers]) -> str:
+    """Return which old version on this node still uses the data of ``hook``; empty if none does, or for other slots."""
+    owner = state.services.get(owner_of(service_of(hook)))
+    if owner is None or state.effective is None or not exclusive_hook(owner):
+        return ""
+    wanted = state.fingerprints[state.effective, owner.name]
+    for slot, present in containers().items():
+        is_old = any(each.state is ContainerState.RUNNING and each.labels.fingerprint != wanted for each in present)
+        if is_old and service_of(slot) == owner.name:
+            return waiting_for(f"{slot} to stop")
+    return ""
 
 
 def has_been_healthy(state: State, own: Promise) -> bool:
@@ -81,7 +116,7 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
     if assignment.held:
         awaited_slot = f"{slot}, which cannot start until the host with its data is back"
     elif holder is not None and holder.state is PromiseState.FAILING and not is_on_its_way:
-        awaited_slot = f"{slot}, which is failing: see 'gary logs'"
+        awaited_slot = f"{slot}, which is failing"
     else:
         return waiting_reason(slot, dependency.condition)
     return waiting_for(awaited_slot) if dependency.required else ""

@@ -19,7 +19,7 @@ from gary import spec as specs
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.connection_draining import Drains
 from gary.core.deployments.containers.container_operations import ContainerOperations
-from gary.core.deployments.containers.dependencies import awaited_before_start, is_start_awaited
+from gary.core.deployments.containers.dependencies import awaited_before_start, awaited_stop, is_start_awaited
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.final_exits import record_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
@@ -538,6 +538,7 @@ class SlotSupervisor:
             return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]
         return (
             awaited_before_start(state, view, promise)
+            or awaited_stop(state, promise.slot, self.containers)
             or self._dependencies.awaited(state, view, promise)
             or self._operations.attachments(state, promise.slot, service).missing
         )

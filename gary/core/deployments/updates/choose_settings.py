@@ -7,6 +7,7 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.deployments.documents.state import Promise, State
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
+from gary.spec.hooks import exclusive_hook
 
 
 def plan(state: State, service: Service) -> Update:
@@ -28,6 +29,8 @@ def plan(state: State, service: Service) -> Update:
 def parallelism(state: State, service: Service) -> int:
     if service.schedule:
         return 0  # The replicas serve nothing, and each one waits for the end of its own run.
+    if exclusive_hook(service):
+        return 0  # The hooks wait until all old replicas have stopped.
     return service.rollback_parallelism if service.name in state.rolled_back else service.update_parallelism
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.containers.container_operations import ContainerOperations, stop_grace_period_s
-from gary.core.deployments.containers.dependencies import awaited
+from gary.core.deployments.containers.dependencies import awaited_before_update
 from gary.core.deployments.containers.outages import (
     ENGINE_FAILOVER_S,
     engine_down_since,
@@ -127,7 +127,7 @@ class SlotUpdater:
             return replace(promise, generation=state.effective)
         if not self._may_update(state, view, promise, engine_down_since(self._node, state, promise), now):
             return None
-        waiting = "" if promise.slot in self._start_first else awaited(state, view, promise.slot)
+        waiting = "" if promise.slot in self._start_first else awaited_before_update(state, view, promise.slot)
         if not waiting and self._monitor.delays(state, view, promise, now, wake_up):
             waiting = waiting_for("the delay between replica updates to pass")
         if waiting:

@@ -1,0 +1,84 @@
+"""A ``pre_start`` hook never runs beside a service whose data it shares."""
+
+import pytest
+
+from gary.compose import load
+from gary.runtime.memory import Behaviour
+from tests.simulations.support import cluster_of, growth, is_whole
+
+FILE = """
+name: shop
+services:
+  web:
+    image: web
+    volumes: {volumes}
+    deploy: {{replicas: {replicas}}}
+    x-gary: {settings}
+    pre_start: [image: prepare, image: "migrate:{migration}"]
+volumes: {{data: }}
+"""
+
+
+class Shop:
+    def __init__(self, volumes="[data:/data]", replicas=1, settings="{}"):
+        self.cluster = cluster_of(3, 1, has_private_networks=True)
+        self.keys = {"volumes": volumes, "replicas": replicas, "settings": settings}
+        self.overlaps = False
+        for host in self.cluster.hosts:
+            for image, code in (("prepare", 0), ("migrate:1", 0), ("migrate:2", 0), ("migrate:bad", 1)):
+                host.engine.behave(image, Behaviour(ends_after_s=3.0, exit_code=code))
+        self.deploy("1")
+        assert self.becomes_whole()
+
+    def deploy(self, migration):
+        spec = load(None, {}, text=FILE.format(migration=migration, **self.keys))
+        assert self.cluster.deploy(self.cluster.live()[0], spec).error is None
+
+    def becomes_whole(self):
+        def look():
+            services = {slot.partition("/")[0] for slot in self.cluster.running()}
+            self.overlaps |= "web" in services and len(services) > 1
+            return services == {"web"} and is_whole(self.cluster, self.cluster.live()[0])
+
+        return self.cluster.run_until(look, 60.0)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [{}, {"replicas": 2, "settings": "{share_data: true}"}, {"settings": "{replicate: true, partition: failover}"}],
+    ids=["one", "several", "replicated"],
+)
+def test_a_service_with_data_is_stopped_while_its_changed_hook_runs(keys):
+    shop = Shop(**keys)
+    before = shop.cluster.started()
+    shop.deploy("2")
+    assert shop.becomes_whole()
+    assert shop.cluster.started().keys().isdisjoint(before)
+    assert not shop.overlaps
+
+
+def test_a_service_without_data_serves_while_its_changed_hook_runs():
+    shop = Shop(volumes="[]")
+    shop.deploy("2")
+    assert shop.becomes_whole()
+    assert shop.overlaps
+
+
+def test_a_service_with_data_stays_down_after_a_failed_hook_until_a_rollback_has_run_the_former_one():
+    shop = Shop()
+    shop.deploy("bad")
+    assert not shop.becomes_whole()
+    assert (shop.cluster.running(), growth(shop.cluster, 30.0)) == ({}, [])
+    shop.cluster.answer(shop.cluster.live()[0], "rollback", {"app": "shop"})
+    assert shop.becomes_whole()
+    assert not shop.overlaps
+
+
+def test_no_hook_runs_beside_its_service_after_a_failover():
+    shop = Shop(settings="{replicate: true, partition: failover}")
+    shop.cluster.run(30.0)
+    (home,) = shop.cluster.running()["web/1"]
+    shop.cluster.kill(next(host for host in shop.cluster.hosts if host.name == home))
+    assert shop.cluster.run_until(lambda: bool(shop.cluster.running()), 60.0)
+    shop.becomes_whole()
+    assert (list(shop.cluster.running()), shop.overlaps) == (["web/1"], False)
