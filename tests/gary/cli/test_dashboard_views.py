@@ -10,7 +10,9 @@ from gary.cli.dashboard import feeds
 from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.elements import note, plain
 from gary.cli.dashboard.overview import overview_page
+from gary.compose import load
 from gary.errors import CommandError, ErrorCode
+from gary.spec import Constraint
 from tests.benchmarks.measuring import wait_until
 from tests.simulations.support import app, cluster_of, settled
 
@@ -35,14 +37,39 @@ def test_a_page_that_is_shown_again_keeps_its_last_view_while_the_cluster_times_
     assert (reading.value, reading.is_stale) == ("whole", True)
 
 
-def has_red(cluster, host):
-    def call(operation, **arguments):
-        return cluster.answer(host, operation.name, arguments) if operation.name in ("ps", "status") else None
+def pages(cluster, host):
+    """Return the overview and the page of ``shop`` as JSON."""
 
-    nodes = cluster.answer(host, "nodes")["nodes"]
-    data = SimpleNamespace(nodes=nodes, call=call, fetch=lambda key, ask: None, placeholder=lambda *key: note())
-    pages = overview_page(data), application_page(data, "shop", "")
-    return ["badge bad" in json.dumps([plain(node, str, str) for node in page if node]) for page in pages]
+    def call(operation, **arguments):
+        return cluster.answer(host, operation.name, arguments)
+
+    data = SimpleNamespace(
+        nodes=cluster.answer(host, "nodes")["nodes"],
+        call=lambda operation, **given: call(operation, **given) if operation.name in ("ps", "status") else None,
+        fetch=lambda key, ask: ask(SimpleNamespace(call=call)) if key == ("outcomes",) else None,
+        placeholder=lambda *key: note(),
+    )
+    both = overview_page(data), application_page(data, "shop", "")
+    return [json.dumps([plain(node, str, str) for node in page if node]) for page in both]
+
+
+def has_red(cluster, host):
+    return ["badge bad" in page for page in pages(cluster, host)]
+
+
+def test_the_overview_has_the_address_and_the_protection():
+    file = "{name: shop, services: {db: {image: db, ports: ['8080:80'], volumes: ['data:/data']}}, volumes: {data: }}"
+    cluster = settled(cluster_of(3, 1), load(None, {}, text=file))
+    overview, _ = pages(cluster, cluster.hosts[0])
+    assert ('"port 8080"' in overview, '"db stays down"' in overview) == (True, True)
+
+
+def test_a_replica_without_a_node_is_unassigned():
+    cluster = cluster_of(1, 1)
+    cluster.deploy(cluster.hosts[0], app(1, constraints=(Constraint("node.hostname", True, "elsewhere"),)))
+    cluster.run(5.0)
+    page = pages(cluster, cluster.hosts[0])[1]
+    assert ('"unassigned"' in page, "unkept" in page) == (True, False)
 
 
 @pytest.mark.long
