@@ -224,7 +224,9 @@ def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
     start = "start the agent whose 'socket' setting is this path, or choose another socket with --socket"
     if path.name == SOCKET_NAME:  # Only a socket with the default name can be in a state directory.
         command = shell_command("gary agent --state-dir {}", path.absolute().parent)
-        start = f"start one with: {command}  (or choose another socket with --socket, or a host with --host)"
+        start = (
+            f"start one with: {command}  (or choose a socket with --socket or a host with --host, or run 'gary setup')"
+        )
     if path == SHARED_SOCKET:
         start = "if the agent is installed as a systemd service, run: sudo systemctl start gary"
     elif os.access(SHARED_SOCKET, os.F_OK):

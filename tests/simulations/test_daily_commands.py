@@ -15,6 +15,7 @@ from unittest.mock import patch
 import pytest
 
 from gary.cli.app import app
+from gary.runtime.memory import Behaviour
 from gary.spec import Origin, Pin, Variant
 from simulations.cluster import Cluster
 from tests.gary.agent_double import AgentDouble
@@ -72,7 +73,7 @@ class Session(Console):
 
 
 def screens(directory):
-    """Deploy and update an application, back it up, and lose the host of its database."""
+    """Deploy and update an application, back it up, lose the host of its database, and let a service fail."""
     session, file = Session(), directory / "compose.yaml"
     cluster = session.cluster
     settings = {"TERM": "dumb", "NO_COLOR": "1", "COLUMNS": str(COLUMNS), "LINES": str(LINES), "PATH": ""}
@@ -95,9 +96,15 @@ def screens(directory):
         home = cluster.answer(session.at, "status", {"app": "shop"})["replication"][0]["home"]
         cluster.kill(next(host for host in cluster.hosts if host.name == home))
         session.at = cluster.live()[0]
-        cluster.run(60.0)
-        session.type("gary status")
+        for seconds in (6.0, 54.0):
+            cluster.run(seconds)
+            session.type("gary status")
         session.type("gary ps")
+        for host in cluster.live():
+            host.engine.behave("web:2", Behaviour(ends_after_s=0.5))
+        session.type("gary restart shop/web --detach")
+        cluster.run(10.0)
+        session.type("gary status")
     return session.screens
 
 
@@ -110,7 +117,7 @@ def shown(tmp_path_factory):
 def test_the_output_is_as_recorded_and_fits_the_screen_without_internal_words(shown):
     assert "\n\n".join(shown) + "\n" == RECORDED.read_text()
     assert [line for screen in shown for line in screen.splitlines() if len(line) > COLUMNS] == []
-    before_the_loss = shown[:-2]
+    before_the_loss = shown[:-5]
     assert [each for each in before_the_loss if each.count("\n") >= LINES or INTERNAL_WORDS.search(each)] == []
 
 

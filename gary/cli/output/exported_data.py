@@ -46,8 +46,9 @@ def next_steps(app: str, result: Answer) -> Iterator[str]:
     if len(directories) == 1:
         yield f"On {', '.join(hosts)}, put the Compose file into {directories[0]}, and run there:"
     else:
-        yield f"On {', '.join(hosts)}, run in the directory of the Compose file:"
+        yield f"On {', '.join(hosts)}, run in a copy of the project's directory:"
     yield f"  {shell_command('docker compose --project-name {} up --detach', app)}"
+    yield "That host needs Docker Compose, which 'gary setup' does not install."
     if len(directories) != 1 and any(row.get("kind") == "path" for row in rows):
         yield "Each relative path in the file must lead to its path above."
     if any(row.get("kind") == "volume" and not row.get("was_replicated") for row in rows):

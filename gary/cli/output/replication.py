@@ -17,11 +17,11 @@ from gary.promotion_hints import PromotionHint, promotion_hint
 from gary.shell_commands import shell_command
 
 
-def replication_section(status: Answer, *, with_settings: bool = True) -> list[RenderableType]:
+def replication_section(status: Answer, *, is_verbose: bool = True) -> list[RenderableType]:
     parts: list[RenderableType] = [Text("Replication")]
     for group in rows_of(status, "replication"):
-        parts.append(indented(_heading(group) if with_settings or group.get("mode") is None else slots_of(group)))
-        if rows_of(group, "copies"):
+        parts.append(indented(_heading(group) if is_verbose or group.get("mode") is None else slots_of(group)))
+        if rows_of(group, "copies") and (is_verbose or not _are_copies_current(group)):
             parts.append(Padding(_copies_table(group), (0, 0, 0, 4), expand=False))
         parts += [indented(f"  {line}") for line in _notes(cell(status.get("name")), group)]
     return parts
@@ -29,11 +29,12 @@ def replication_section(status: Answer, *, with_settings: bool = True) -> list[R
 
 def needs_replication_details(status: Answer) -> bool:
     """Whether ``replication_section`` has more to say than that all copies are current."""
-    return any(
-        _notes(cell(status.get("name")), group)
-        or any(_copy_state(copy).style != GOOD for copy in rows_of(group, "copies"))
-        for group in rows_of(status, "replication")
-    )
+    name = cell(status.get("name"))
+    return any(_notes(name, group) or not _are_copies_current(group) for group in rows_of(status, "replication"))
+
+
+def _are_copies_current(group: Answer) -> bool:
+    return all(_copy_state(copy).style == GOOD for copy in rows_of(group, "copies"))
 
 
 def _heading(group: Answer) -> str:

@@ -37,9 +37,13 @@ def summary_page(answer: Answer, addresses: Sequence[str], losses: Sequence[str]
     parts += activity_sections(answer)
     problems = [*causes_with_fixes(answer), *other_titles(answer), *_missing_members(answer)]
     parts += section("Problems", problems, BAD if answer.get("state") == "degraded" else PENDING)
-    parts += ["", *replication_section(answer, with_settings=False)] if needs_replication_details(answer) else []
+    parts += ["", *replication_section(answer, is_verbose=False)] if needs_replication_details(answer) else []
     parts += section("Backups", status_lines(answer) if needs_backup_details(answer) else ())
-    return Group(*parts, *trouble_sections(answer))
+    parts += trouble_sections(answer)
+    if rows_of(answer, "failures"):
+        logs = shell_command("gary logs {} --previous", answer.get("name"))
+        parts += ["", Paragraph(f"For the logs of the failed containers, run: {logs}")]
+    return Group(*parts)
 
 
 def _heading(answer: Answer) -> Text:

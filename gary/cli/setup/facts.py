@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
+from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
 from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
@@ -37,6 +38,7 @@ class Agent:
 
     ``replicated``: the applications of which the host may have the newest data, in replicated storage.
     ``dead_nodes``: those of the ``dead_peers`` that the agent can describe.
+    ``applications``: the ``deployments`` without shared networks and external secrets.
     """
 
     node: str
@@ -47,6 +49,7 @@ class Agent:
     dead_peers: frozenset[str] = frozenset()
     replicated: frozenset[str] = frozenset()
     dead_nodes: tuple[DeadNode, ...] = ()
+    applications: tuple[str, ...] = ()
 
     @property
     def is_in_use(self) -> bool:
@@ -176,7 +179,8 @@ def _agent(
     ip = split_address(own["address"])[0]
     rows = (row for row in (*nodes["nodes"], *nodes.get("unseen_nodes", ())) if row["node"] in dead)
     described = tuple(DeadNode(row["node"], row["name"], split_address(row["address"])[0]) for row in rows)
-    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated, described)
+    applications = tuple(row["name"] for row in ps["deployments"] if is_application(row))
+    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated, described, applications)
 
 
 def _listening_port(line: str) -> Port:

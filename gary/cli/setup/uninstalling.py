@@ -39,7 +39,7 @@ def uninstall_from(session: Session) -> None:
         for host in hosts
     ]
     stopping = sorted(
-        {name for h in hosts if h.facts.agent and h.name not in leaving for name in h.facts.agent.deployments}
+        {name for h in hosts if h.facts.agent and h.name not in leaving for name in h.facts.agent.applications}
     )
     warnings = protection_warnings([host for host in hosts if host.name in leaving])
     fields = {"warnings": warnings} if warnings else {}

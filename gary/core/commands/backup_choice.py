@@ -67,7 +67,11 @@ def reporting(command: Command, job: Job, failure: str, hint: str = "") -> Itera
 
 def backup_settings(deployment: Deployment) -> Backup:
     if (backup := backup_of(deployment.state)) is None:
-        hint = "add x-gary.backup with a repository and a secret at the top of its Compose file, and deploy it"
+        hint = (
+            "add 'x-gary: {backup: {repository: s3:URL/BUCKET, secret: backup}}' and "
+            "'secrets: {backup: {file: backup.env}}' at the top of its Compose file, and deploy it; backup.env "
+            "needs RESTIC_PASSWORD=..., and for S3 also AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..."
+        )
         raise CommandError(ErrorCode.CONFLICT, f"{deployment.name} has no backup settings", hint)
     return backup
 

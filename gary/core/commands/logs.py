@@ -47,7 +47,8 @@ async def logs(here: CommandedNode, command: Command, deployment: Deployment) ->
     if is_one_off_name(selection.service) and selection.service not in deployment.state.services:
         await nodes_with(here, deployment, selection.service)
     elif not any(promise.node in here.cluster.alive and selection.includes(promise.slot) for promise in kept):
-        hint = f"see '{shell_command('gary status {}', deployment.name)}'"
+        status = shell_command("gary status {}", deployment.name)
+        hint = f"see '{status}'; for the logs of containers that have failed, add --previous"
         raise CommandError(ErrorCode.NOT_FOUND, "cannot read logs: no matching replica is running", hint)
     return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=True)
 

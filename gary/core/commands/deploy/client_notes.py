@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from gary.core.commands.node_names import listed
 from gary.core.deployments.updates.choose_settings import reason_to_stop_first
 from gary.spec import Mode, Order, Service, Spec
 from gary.spec.domains import declared_domains
 
 
 def client_notes(old: Spec | None, new: Spec) -> Iterator[str]:
-    """Yield a note for each new ingress port, and for each site that is newly down during an update."""
+    """Yield a note for each new ingress port and domain, and for each site that is newly down during an update."""
     for service in new.services:
         before = None if old is None else old.service(service.name)
         if set(service.ingress) - set(before.ingress if before else ()):
@@ -18,6 +19,10 @@ def client_notes(old: Spec | None, new: Spec) -> Iterator[str]:
                 f"{service.name}: ingress ports hide the client's address, so every client seems to come from a "
                 "private network; if the service must know it, use 'mode: host' or x-gary.domain"
             )
+        if domains := [
+            each for each in declared_domains(service) if not before or each not in declared_domains(before)
+        ]:
+            yield f"{service.name}: clients get a TLS error at {listed(domains)} until the certificate has been issued"
         is_new = old is None or before is None or not _is_down_in_updates(old, before)
         if is_new and _is_down_in_updates(new, service):
             yield (

@@ -115,7 +115,7 @@ def members(facts: HostFacts) -> Iterable[Finding]:
     what = f"unreachable nodes: {listed([_absence(peer) for peer in away])}"
     if alive_count:
         remedy = (
-            "bring these nodes back online; services with data on them stay down until then, see 'gary ps'; to replace "
+            "bring these nodes back online; 'gary ps' shows whether a service waits for them; to replace "
             "a lost host, give a new one its name and run 'gary setup' for it, or else run 'gary expel NODE'"
         )
         rejoin = f"; {_REJOIN}" if any(peer.lost_at for peer in away) else ""

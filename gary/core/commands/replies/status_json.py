@@ -22,7 +22,7 @@ from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.data.data_mounts import uncopied_data
 from gary.core.deployments.data.data_places import all_copies, data_names, stored_data, unbound_anonymous_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
-from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
 from gary.core.deployments.health.problems import (
     Naming,
@@ -51,7 +51,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
-from gary.spec import DEFAULT_NETWORK, Pin, caches
+from gary.spec import DEFAULT_NETWORK, Partition, Pin, caches
 from gary.spec.external import PREFIX, external_files
 from gary.spec.stops import as_started, is_stopped, shown_labels
 
@@ -482,6 +482,8 @@ def missing(
         elif assignment.held and slot in replicated:
             where = ", ".join(map(names, sorted(assignment.places)))
             detail = f"waiting for {where}, which has the replica's data"
+            if (group := group_with(state, slot)) and group.mode is not Partition.HOLD:
+                detail += ", or for a failover to a copy"
             if uncopied := uncopied_data(map(state.service, (slot, *slots_on_same_host(state, slot)))):
                 detail += f"; {uncopied}, so it may be EMPTY on another host"
         elif assignment.held:

@@ -107,8 +107,8 @@ class SnapshotRestore(Restore):
         if then is None or now is None or then == now or is_in_lineage(self._group.record, self.position):
             return ""
         return (
-            f"the snapshot is from when the service had other volumes ({', '.join(then) or 'only anonymous ones'}); "
-            "first deploy a file in which it has exactly those"
+            "the snapshot is from when the services that are replicated together had other volumes "
+            f"({', '.join(then) or 'only anonymous ones'}); first deploy a file in which they have exactly those"
         )
 
     def _commit(self) -> None:
