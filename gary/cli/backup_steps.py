@@ -13,7 +13,7 @@ from gary.cli.deploy_wait import ProgressLines, status_or_error, status_unavaila
 from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.replica_table import problem_lines
-from gary.cli.terminal import print_stderr, print_warnings
+from gary.cli.terminal import print_stderr, print_warnings, progress_steps
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.shell_commands import shell_command
 from gary.spec import external, from_stored_json, to_json
@@ -45,9 +45,10 @@ def repository_arguments(address: str | None, secret_file: Path | None) -> dict[
 def result_of(items: Iterable[Answer], key: str, *, is_quiet: bool) -> Answer:
     """Show the progress in a streamed response, and return its last item, which must have ``key``."""
     last: Answer = {}
-    for last in items:
-        if "progress" in last and not is_quiet:
-            print_stderr(cell(last["progress"]))
+    with progress_steps() as report:
+        for last in items:
+            if "progress" in last and not is_quiet:
+                report(cell(last["progress"]))
     if key not in last:
         raise CommandError(ErrorCode.UNAVAILABLE, "the response was cut off", "'gary status' shows the result")
     return last

@@ -226,6 +226,26 @@ def progress_message(message: str) -> Iterator[None]:
         timer.cancel()
 
 
+@contextlib.contextmanager
+def progress_steps() -> Iterator[Callable[[str], None]]:
+    """Yield a function that reports a step on stderr. A terminal shows only the current step, and a log all of them."""
+    if not stderr_is_terminal() or not (console := stderr_console()).is_interactive:
+        yield print_stderr
+        return
+    from rich.text import Text
+
+    spinner = console.status("")
+
+    def report(step: str) -> None:
+        spinner.update(Text(displayed(step)))
+        spinner.start()  # Not earlier, because ssh may prompt while it connects.
+
+    try:
+        yield report
+    finally:
+        spinner.stop()
+
+
 def messages_paused() -> contextlib.AbstractContextManager[object]:
     """Delay progress messages until the ``with`` block ends, because another program may prompt on the terminal."""
     return _prompting

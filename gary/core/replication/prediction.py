@@ -28,7 +28,7 @@ class Obstacle(Enum):
     ONLY_VOTER = "its host is its only voter, and a failover needs three"
     NO_MAJORITY = "too few of its voters survive"
     TOO_OLD = "no surviving copy is recent enough"
-    NO_ABLE_HOLDER = "no holder could run it"
+    NO_ABLE_HOLDER = "no node with a copy could run it"
 
 
 class Copy(NamedTuple):

@@ -101,6 +101,18 @@ def test_a_line_stays_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr() == (f"{ESCAPED}\n" * 3, f"{ESCAPED}\nsecond\n")
 
 
+def test_a_log_keeps_each_step_and_a_terminal_erases_it(monkeypatch, capsys) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+    with terminal.progress_steps() as report:
+        report(HOSTILE)
+    assert capsys.readouterr().err == f"{ESCAPED}\n"
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with terminal.progress_steps() as report:
+        report(HOSTILE)
+    shown = capsys.readouterr().err
+    assert (ESCAPED in shown, shown.endswith("\x1b[1A\x1b[2K")) == (True, True)
+
+
 def test_a_table_is_aligned_after_escaping(capsys: pytest.CaptureFixture[str]) -> None:
     table = TextTable("A", "B")
     table.add(Text(HOSTILE), "x")
