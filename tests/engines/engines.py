@@ -320,9 +320,18 @@ class Engine:
             if name.startswith(("gary.local/", f"{NETWORK}.")):
                 request(self.socket, "DELETE", f"/images/{name}?force=1")  # a digest may be removed with its tag
 
+    def images(self) -> list[dict[str, Any]]:
+        """Return the image list. With containerd's store, it fails while an image is being deleted (moby#52688)."""
+        for _ in range(20):
+            status, answer = request(self.socket, "GET", "/images/json")
+            if status == 200:
+                return json.loads(answer)
+            time.sleep(0.1)  # polling interval
+        raise EngineError(f"GET /images/json: {status} {answer.decode(errors='replace').strip()}")
+
     def image_names(self) -> list[str]:
         """Return all tags and digests."""
-        listed = self.ask("GET", "/images/json")
+        listed = self.images()
         return sorted(name for image in listed for key in ("RepoTags", "RepoDigests") for name in image[key] or ())
 
     def import_image(

@@ -27,7 +27,7 @@ class FreshImage:
         host.engine.import_image(self.layers[0], name, above=self.layers[1:])
 
     def is_at(self, host: Host) -> bool:
-        return any(_top_of(host.engine, image["Id"]) == self.top for image in host.engine.ask("GET", "/images/json"))
+        return any(_top_of(host.engine, image["Id"]) == self.top for image in host.engine.images())
 
 
 def fresh_image(*sizes_bytes: int, on: Sequence[bytes] = ()) -> FreshImage:
