@@ -530,7 +530,7 @@ def test_doctor_names_the_waiting_slot_and_a_mistaken_release_can_be_undone() ->
     findings = {finding["check"]: finding for finding in cluster.answer(member, "doctor")["findings"]}
     assert findings["data"]["what"] == f"shop/web/1 is not running: its data is on {home.name}"
     assert "starts EMPTY" in findings["data"]["remedy"]
-    assert "services with data on them stay down" in findings["members"]["remedy"]
+    assert "'gary ps' shows whether a service waits" in findings["members"]["remedy"]
 
     cluster.answer(member, "release", {"app": "shop", "slot": "web/1"})
     cluster.run(20.0)
