@@ -147,7 +147,7 @@ def run(case: Case) -> tuple[str, str]:
     with pytest.MonkeyPatch.context() as patch, contextlib.suppress(SystemExit):
         for name, stream in (("stdin", answers), ("stdout", out), ("stderr", err)):
             patch.setattr(sys, name, stream)
-        for name, value in case.variables.items():
+        for name, value in {"COLUMNS": "80", **case.variables}.items():
             patch.setenv(name, value)
         with _interrupted_after(0.3 if ENDLESS.intersection(case.words) else 20):
             CLI.main(list(case.words), "gary")
