@@ -105,12 +105,12 @@ class Suspicions:
         running.accusers = known
         return len(known) > len(before)
 
-    def postpone(self, by_s: float) -> None:
+    def postpone(self, by_s: float, now: float = math.inf) -> None:
         """Extend all suspicions by ``by_s`` seconds, during which this process was stalled and could not receive
-        refutations.
+        refutations. One that began after the stall, before a late timer revealed it, only begins again ``now``.
         """
         for running in self._running.values():
-            running.started += by_s
+            running.started = min(running.started + by_s, now)
 
     def evidence(self, node: str) -> Evidence | None:
         """Return which nodes suspect ``node`` and since when, or None if it is not suspected."""

@@ -189,7 +189,7 @@ class View:
 
     def extend_suspicions(self, duration_s: float, now: float) -> None:
         """Extend all suspicion timeouts by ``duration_s``, the time for which this process was stalled."""
-        self.suspicions.postpone(duration_s)
+        self.suspicions.postpone(duration_s, now)
         self.reschedule_suspicions(now)
 
     def become(self, status: Status, incarnation: Incarnation, now: float) -> None:

@@ -148,6 +148,15 @@ def test_a_loop_that_is_a_little_late_is_no_stall(late_s: float) -> None:
     assert "stalls" not in solo.swim.counters()
 
 
+def test_a_suspicion_that_begins_after_a_stall_is_not_extended_by_it() -> None:
+    solo = Solo(knows=range(2, 6))
+    solo.answering = (3, 4, 5)
+    solo.stands_still(3600.0)
+    solo.hears(3, suspect(2, 3, 4, 5))
+    solo.passes(solo.config.suspicion_min_s + solo.config.probe_interval_s)
+    assert (solo.swim.counters()["stalls"], solo.status(2)) == (1, Status.DEAD)
+
+
 # Evidence
 
 
