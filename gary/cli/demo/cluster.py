@@ -11,7 +11,6 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -138,24 +137,32 @@ class DemoCluster:
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ``count`` free loopback ports whose next port is also free, because an agent listens on both."""
-    with contextlib.ExitStack() as held:
-        ports: list[int] = []
-        for port in random.sample(PORTS, len(PORTS)):
-            if len(ports) == count:
-                return ports
-            with contextlib.suppress(OSError):
-                held.enter_context(_bound(port))
-                held.enter_context(_bound(port + 1))
-                ports.append(port)
+    """Return ``count`` free loopback ports whose next port is also free, because an agent listens on both.
+
+    For the next minute no other call returns them, in any process. So they stay free while the agents start.
+    """
+    ports: list[int] = []
+    for port in random.sample(PORTS, len(PORTS)):
+        with contextlib.suppress(OSError):
+            _reserve(port)
+            _reserve(port + 1)
+            ports.append(port)
+        if len(ports) == count:
+            return ports
     raise DemoFailed(f"cannot find {count} free pairs of ports between {PORTS.start} and {PORTS.stop}")
 
 
-@contextlib.contextmanager
-def _bound(port: int) -> Iterator[socket.socket]:
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as listener:
+def _reserve(port: int) -> None:
+    """Leave a connection to ``port`` in TIME_WAIT. Then only a socket with SO_REUSEADDR, as servers set, can bind it.
+
+    Raises OSError if the port is in use or reserved.
+    """
+    with socket.socket() as listener:
         listener.bind(("127.0.0.1", port))
-        yield listener
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.listen()
+        with socket.create_connection(("127.0.0.1", port)):
+            listener.accept()[0].close()  # The end that closes first keeps the TIME_WAIT state.
 
 
 def _log_tail(log: Path) -> list[str]:

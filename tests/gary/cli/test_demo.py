@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.cli.demo import cluster
 from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[3]
@@ -83,3 +85,12 @@ def test_an_interrupted_demo_leaves_nothing_behind(scratch: Path, stage: str, nu
         _, stderr = demo.communicate(timeout=60)
     assert demo.returncode == 130, stderr
     _assert_nothing_is_left_in(scratch)
+
+
+def test_a_chosen_port_is_not_chosen_again_before_its_agent_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+    [port] = cluster.free_ports(1)
+    monkeypatch.setattr(cluster, "PORTS", range(port, port + 2, 2))
+    with pytest.raises(cluster.DemoFailed):
+        cluster.free_ports(1)
+    with socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 1)):
+        pass
