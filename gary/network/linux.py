@@ -12,7 +12,8 @@ import logging
 import math
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -23,7 +24,7 @@ from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
 from gary.network.connection_watch import ConnectionWatch
 from gary.network.conntrack import delete_flows
-from gary.network.damage_watch import DamageWatch
+from gary.network.damage_watch import CHECK_S, DamageWatch
 from gary.network.devices import (
     HOST_VETH,
     Devices,
@@ -197,7 +198,7 @@ class LinuxNetwork:
             if not has_changed:
                 self._tunnel.process.check()
             if has_changed or self._namespace_id != self._namespace.identity:
-                async with self._lock:
+                async with self._lock_for_repair():
                     if self._is_set_up and await self._needs_repair():
                         self._done.clear()
                         await self._set_up()
@@ -205,9 +206,24 @@ class LinuxNetwork:
             if before - silent and self._is_set_up:
                 self._connections.follow(self._plan.valid, silent)
             if silent - before:
-                async with self._lock:
+                async with self._lock_for_repair():
                     if self._is_set_up:
                         await self._set_up()
+
+    @asynccontextmanager
+    async def _lock_for_repair(self) -> AsyncIterator[None]:
+        """Hold the lock, and go on killing hung processes. The repair, or a setup before it, may wait for one."""
+        async with asyncio.TaskGroup() as tasks:
+            checks = tasks.create_task(self._keep_killing_hung_processes())
+            async with self._lock:
+                yield
+            checks.cancel()
+
+    async def _keep_killing_hung_processes(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_S)
+            self._dns.kill_if_hung()
+            self._tunnel.process.check()
 
     async def _needs_repair(self) -> bool:
         if self._damage.take_removals() or self._failing_since or self._namespace_id != self._namespace.identity:
