@@ -160,14 +160,15 @@ def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(
     first, second = hosts.start_agents(2)
     users = fresh_image(1000)
     users.give_to(second, "taken:1")
+    # Users' images outlast a test, so no other test may use these names.
+    places = (("db", "kept-db:1", second), ("web", "kept-web:1", first), ("other", "taken:1", first))
     services = {
-        name: spread(1, image, f"node.hostname == {host.name}")["services"]["web"]
-        for name, image, host in (("db", "db:1", second), ("web", NAME, first), ("other", "taken:1", first))
+        name: spread(1, image, f"node.hostname == {host.name}")["services"]["web"] for name, image, host in places
     }
     services["db"]["volumes"] = ["data:/data"]
 
     def tops() -> list[str]:
-        present = [name for name in ("db:1", NAME, "taken:1") if name in second.engine.image_names()]
+        present = [name for _, name, _ in places if name in second.engine.image_names()]
         return [second.engine.ask("GET", f"/images/{name}/json")["RootFS"]["Layers"][-1] for name in present]
 
     def deploy_and_remove_a_new_version() -> None:
@@ -177,7 +178,7 @@ def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(
         hosts.deploy(first, {**spread(1, resilience=2), "services": services, "volumes": {"data": {}}})
         first.agent.gary("remove", "shop")
         hosts.eventually(lambda: not stored(second), PATIENCE_S, "Gary's copies are removed")
-        assert tops() == [images["db:1"].top, images[NAME].top, users.top]
+        assert tops() == [images["kept-db:1"].top, images["kept-web:1"].top, users.top]
 
     deploy_and_remove_a_new_version()
     deploy_and_remove_a_new_version()
