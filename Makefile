@@ -140,7 +140,7 @@ seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for 
 release-check: $(STAMP) ## Run what only `make soak` tests and a sample of the rest, or only PARTS; continues after an interruption
 	@$(BIN)/python -m tests.release_check $(PARTS)
 
-soak: ## Run all the parts below, which are too slow for CI; each takes at most 40 minutes
+soak: ## Run all the parts below, which are too slow for CI
 	@$(MAKE) --keep-going --jobs=1 $(SOAK)
 
 # Each test with the marker soak belongs to exactly one part. If its path is not listed here, that is soak-package

@@ -51,12 +51,23 @@ def check(project: SampleProject, parts: str) -> tuple[int, str]:
     return done.returncode, " ".join(re.findall(r"^(?:ran|PASSED) (\S+)", done.stdout, re.MULTILINE))
 
 
-def test_only_a_failed_part_is_repeated_until_the_next_commit(project: SampleProject) -> None:
+def test_only_a_failed_part_is_repeated_until_the_source_changes(project: SampleProject) -> None:
     assert check(project, "first failing last") == (1, "first failing last")
     project.write("build/repaired", "")
     assert check(project, "first failing last") == (0, "failing")
+    project.write("gary/agent.py", "")
     project.commit()
     assert check(project, "first failing last") == (0, "first failing last")
+
+
+def test_a_commit_of_tests_and_documents_keeps_the_results_and_is_named(project: SampleProject) -> None:
+    assert check(project, "first failing") == (1, "first failing")
+    for path in ("build/repaired", "tests/repaired.py", "README.md", "docs/operating/guide.md"):
+        project.write(path, "")
+    project.commit()
+    assert check(project, "first failing") == (0, "failing")
+    summary = project.run_module("tests.release_check", "first", "failing").stdout
+    assert re.findall(r"^(\w+) .* with the tests of", summary, re.MULTILINE) == ["failing"]
 
 
 def test_an_interrupted_run_continues(project: SampleProject) -> None:

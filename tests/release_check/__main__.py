@@ -1,4 +1,4 @@
-"""Runs the given make targets, except those that have already passed on this commit."""
+"""Runs the given make targets, except those that have passed since the last commit that changed source."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ import signal
 import subprocess
 import sys
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 
 RECORDS = Path("build/release-check")
+NOT_SOURCE = ("tests", "Makefile", "*.md")
+"""A commit that changes only these keeps the results. Otherwise repairing one test would cost hours."""
 INTERRUPTED = 128 + signal.SIGINT
 
 
@@ -20,12 +22,15 @@ INTERRUPTED = 128 + signal.SIGINT
 class Result:
     passed: bool
     duration_s: int
+    tests_from: str = ""
+    """The commit that was checked out, if it is a later one than the source's."""
 
 
 def main(parts: list[str]) -> int:
-    """Return 0 if all ``parts`` have passed on the unchanged commit."""
-    commit = _git("rev-parse", "HEAD")
-    is_clean = _is_checked_out(commit)
+    """Return 0 if all ``parts`` have passed on the committed source."""
+    head = _git("rev-parse", "HEAD")
+    commit = _git("log", "-1", "--format=%H", "--", *(f":(exclude){path}" for path in NOT_SOURCE))
+    is_clean = _is_checked_out(head)
     results = _load(commit) if is_clean else {}
     if not is_clean:
         print("The checkout has uncommitted changes, so no result is reused or recorded.")
@@ -34,8 +39,8 @@ def main(parts: list[str]) -> int:
             has_passed = part in results and results[part].passed
             print(f"[{number}/{len(parts)}] {part}{': passed earlier' if has_passed else ''}", flush=True)
             if not has_passed:
-                results[part] = _run(part, commit)
-                is_clean = is_clean and _is_checked_out(commit)
+                results[part] = replace(_run(part, commit), tests_from="" if head == commit else head)
+                is_clean = is_clean and _is_checked_out(head)
                 if is_clean:
                     _save(commit, part, results[part])
     except KeyboardInterrupt:
@@ -44,10 +49,10 @@ def main(parts: list[str]) -> int:
         return INTERRUPTED
     _print_summary(parts, results)
     if not is_clean:
-        print(f"The checkout differs from commit {commit[:12]}. Commit your changes and run the command again.")
+        print(f"The checkout differs from commit {head[:12]}. Commit your changes and run the command again.")
         return 1
     passed = sum(results[part].passed for part in parts)
-    print(f"{passed} of {len(parts)} parts have passed on commit {commit[:12]}.")
+    print(f"{passed} of {len(parts)} parts have passed on the source of commit {commit[:12]}.")
     return int(passed < len(parts))
 
 
@@ -78,7 +83,9 @@ def _print_summary(parts: list[str], results: dict[str, Result]) -> None:
     print()
     for part in parts:
         if result := results.get(part):
-            print(f"{part:20}{'passed' if result.passed else 'FAILED':8}{timedelta(seconds=result.duration_s)}")
+            verdict = "passed" if result.passed else "FAILED"
+            tests = result.tests_from and f"  with the tests of {result.tests_from[:12]}"
+            print(f"{part:20}{verdict:8}{timedelta(seconds=result.duration_s)}{tests}")
         else:
             print(f"{part:20}not finished")
     print(f"{'total':28}{timedelta(seconds=sum(results[part].duration_s for part in parts if part in results))}")
