@@ -82,8 +82,10 @@ class EngineWatch:
             self._may_have_changed = True
 
     async def note_start(self) -> None:
-        if self._exits is not None and not self._operations_running:
-            await self._exits.check()
+        if self._exits is not None:
+            self._exits.started()
+            if not self._operations_running:
+                await self._exits.check()
 
     async def list_containers(self, capacity: Capacity | None) -> Sequence[Container]:
         """Without ``capacity``, the agent keeps the last one. Raises ``RuntimeFailure``."""

@@ -1,7 +1,10 @@
-"""Notice that containers have exited while their engine does not answer.
+"""Notice that containers have exited before their engine reports it.
 
 An engine that shuts down stops its containers, but answers no new request. Under systemd, such a request gets no error
-either, because ``docker.socket`` queues it for the next engine. Nothing is polled while the engine answers in time.
+either, because ``docker.socket`` queues it for the next engine.
+
+A working engine reports an exit a few tenths of a second late. That matters after a start, when a container is about
+to count as healthy. Nothing is polled at other times.
 """
 
 from __future__ import annotations
@@ -13,6 +16,9 @@ from typing import Final
 from gary.runtime.base import Container, ContainerState, ProgramRuntime
 
 POLL_S: Final = 0.25
+START_POLL_S: Final = 0.1
+START_POLLS: Final = 10
+"""These polls cover the second after which a container without a health check counts as healthy."""
 
 
 class ExitWatch:
@@ -26,14 +32,22 @@ class ExitWatch:
         self._report = report
         self._seen: set[str] = set()
         self._exited: frozenset[str] = frozenset()
-        self._is_awaited = asyncio.Event()
+        self._is_awaited = False
+        self._start_polls = 0
+        self._may_poll = asyncio.Event()
 
     def await_engine(self) -> None:
         """Poll until the next call of ``listed``."""
-        self._is_awaited.set()
+        self._is_awaited = True
+        self._may_poll.set()
+
+    def started(self) -> None:
+        """Poll for a short time, because a container has just started."""
+        self._start_polls = START_POLLS
+        self._may_poll.set()
 
     async def listed(self, containers: Iterable[Container]) -> None:
-        self._is_awaited.clear()
+        self._is_awaited = False
         self._seen &= {container.id for container in containers if container.state is ContainerState.RUNNING}
         await self.check()
 
@@ -47,7 +61,10 @@ class ExitWatch:
 
     async def run(self) -> None:
         while True:
-            await self._is_awaited.wait()
-            await asyncio.sleep(POLL_S)
-            if self._is_awaited.is_set():
+            await self._may_poll.wait()
+            await asyncio.sleep(START_POLL_S if self._start_polls else POLL_S)
+            if self._is_awaited or self._start_polls:
+                self._start_polls = max(0, self._start_polls - 1)
                 await self.check()
+            else:
+                self._may_poll.clear()

@@ -32,6 +32,17 @@ async def test_an_exit_is_reported_while_the_engine_is_awaited_and_withdrawn_onc
     task.cancel()
 
 
+async def test_an_exit_soon_after_a_start_is_reported_although_the_engine_is_not_awaited() -> None:
+    processes, reports = Processes({"web"}), asyncio.Queue[frozenset[str]]()
+    watch = ExitWatch(processes, reports.put_nowait)
+    task = asyncio.create_task(watch.run())
+    watch.started()
+    await watch.check()
+    processes.running = set()
+    assert await asyncio.wait_for(reports.get(), 30.0) == {"web"}
+    task.cancel()
+
+
 @pytest.mark.parametrize(
     ("signal", "has_ended"), [("15", True), ("3", True), ("1", False), ("9", False), (None, False)]
 )

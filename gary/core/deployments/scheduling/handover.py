@@ -190,7 +190,9 @@ class Handover:
         if slot in self._out_of_service and serves(stated):
             stated = replace(stated, state=PromiseState.STARTING, reason=SHUTTING_DOWN)
         elif slot in self._exited and serves(stated):
-            stated = replace(stated, state=PromiseState.STARTING, reason=EXITED)
+            # The outdated listing may have made the slot healthy just now, which would let an update continue.
+            was_healthy = (known := state.promise(stated.node, slot)) is not None and known.once_healthy
+            stated = replace(stated, state=PromiseState.STARTING, once_healthy=was_healthy, reason=EXITED)
         elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
             stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
         has_data = slot in self.anonymous and (slot in self._written or stated.once_healthy)

@@ -2,7 +2,8 @@
 
 A service's slots are updated in a fixed order, a few at a time. A slot waits while too many of the slots before it have
 not yet been healthy at the new generation. "Has been healthy" stays true for that generation, so a node with stale
-information may wait longer than necessary, but never updates too early.
+information may wait longer than necessary, but never updates too early. A slot that keeps crashing afterwards holds up
+the others again, from the moment that they learn of it.
 
 A slot also waits while its host could not run the new container, so the old one is not stopped too early. If that
 is because of a fault of the host, the other slots treat it as unassigned.
@@ -23,7 +24,8 @@ from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.core.host.resources import AvailableResources
 from gary.identity import Slot, service_of
-from gary.spec import Service
+from gary.reasons import ReasonCode
+from gary.spec import FailureAction, Service
 
 ANY_ADDRESS = ("", "0.0.0.0", "::")
 
@@ -40,6 +42,14 @@ def is_done(state: State, view: ClusterView, slot: Slot) -> bool:
     promises = live_promises(state, view, slot) or state.by_slot.get(slot, ())
     proven = [promise.generation.order for promise in promises if promise.once_healthy and state.is_current(promise)]
     return bool(proven) and all(promise.generation.order <= max(proven) for promise in promises)
+
+
+def _keeps_crashing(state: State, view: ClusterView, slot: Slot) -> bool:
+    """Whether the updated slot has failed because its program exits, and is healthy on no other node."""
+    promises = live_promises(state, view, slot)
+    failing = (each for each in promises if each.state is PromiseState.FAILING and state.is_current(each))
+    has_crashed = any(each.reason_code is ReasonCode.EXITED for each in failing)
+    return has_crashed and not any(each.state is PromiseState.HEALTHY for each in promises)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +77,12 @@ def _progress(state: State, view: ClusterView, name: str) -> _Progress:
     waiting: list[Slot] = []
     started: list[Slot] = []
     unassigned, positions = 0, {}
+    settings = plan(state, service)
+    is_strict = settings.failure_action is not FailureAction.CONTINUE and not settings.failure_ratio_max
     for slot in _slots_of(state, view, name):
         before = len(waiting), unassigned
-        if not is_done(state, view, slot) and slot not in failed:
+        is_pending = not is_done(state, view, slot) or (is_strict and _keeps_crashing(state, view, slot))
+        if is_pending and slot not in failed:
             live = [promise for promise in live_promises(state, view, slot) if not cannot_update(state, view, promise)]
             waiting += [slot] if live else []
             started += [slot] if any(map(state.is_current, live)) or _is_first_start(live) else []

@@ -210,7 +210,8 @@ class SlotUpdater:
             self._monitor.replacement_failed(slot, observed.reason)
             return UpdateDelay(f"the new container is failing: {observed.reason}")
         is_connected = new is not None and not self._operations.attachments(state, slot, service).outdates(new)
-        if observed.state is not PromiseState.HEALTHY or not is_connected or slot in self._operations.busy:
+        is_changing = slot in self._operations.busy or new in self._node.engines.exited(self._id)
+        if observed.state is not PromiseState.HEALTHY or not is_connected or is_changing:
             return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else _STARTING_FIRST)
         moved = self._updated(state, promise, None)
         self._restart_states[slot] = restart_state
