@@ -72,10 +72,10 @@ class Observer:
 
     def sample(self, faults: int) -> Sample:
         """Record and return a full sample of the cluster's metrics. ``faults`` is the number of active faults."""
-        states = self._states()
+        members = active_hosts(self._cluster)
+        states = self._states(members)
         live = self._cluster.live()
         self._hosts.update({host.node: host.name for host in live})
-        members = active_hosts(self._cluster)
         for id, state in states.items():
             assert state.spec is not None
             self._wanted[id], self._names[id] = expected_slots(state.spec, members), state.name
@@ -118,10 +118,10 @@ class Observer:
 
     # Helpers
 
-    def _states(self) -> dict[DeploymentId, State]:
-        """Return the state of each deployment, as seen by its first running member."""
+    def _states(self, members: Sequence[Host]) -> dict[DeploymentId, State]:
+        """Return the state of each deployment, as seen by the first of ``members`` that has it."""
         found: dict[DeploymentId, State] = {}
-        for host in self._cluster.live():
+        for host in members:
             assert host.agent is not None
             for id, deployment in host.agent.deployments.items():
                 if id not in found and deployment.state.spec is not None:
