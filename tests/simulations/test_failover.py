@@ -92,6 +92,19 @@ def test_a_holder_that_was_cut_off_does_not_start_from_its_outdated_copy() -> No
     assert _group(holder).candidacy.waiting == "no reachable copy is recent enough"
 
 
+def test_a_holder_does_not_call_its_copy_old_if_the_new_home_dies_before_it_has_sent_one() -> None:
+    world, home, others = _settled(count=5)
+    holders = [host for host in others if host in world.holders()]
+    world.cluster.kill(home)
+    assert world.cluster.run_until(lambda: any(_group(h).local.voter.is_home for h in holders), 60.0, step_s=0.01)
+    new, holder = sorted(holders, key=lambda host: not _group(host).local.voter.is_home)
+    new.fails_transfers = True
+    assert world.cluster.run_until(lambda: _group(holder).local.record.home == new.node, 10.0)
+    world.cluster.kill(new)
+    world.cluster.run(30.0)
+    assert _group(holder).candidacy.waiting == "its first copy as the new home has not arrived"
+
+
 @pytest.mark.long
 def test_a_home_whose_engine_is_down_stops_renewing_and_does_not_stand_against_a_candidate() -> None:
     world, home, (candidate, voter) = _settled()

@@ -52,7 +52,7 @@ def test_a_home_that_is_cut_off_is_fenced_first_and_keeps_its_last_writes():
     assert world.serving() == [new]
     assert live_data(old) == ()
     assert [s.reason for s in group_on(old).local.store.snapshots if s.kept_on] == [
-        "the writes after that time that a failover left behind"
+        "this host's last writes, which a failover left behind"
     ]
     assert group_on(old).local.store.newest.term == group_on(new).local.record.term
     assert world.safely.violations == []

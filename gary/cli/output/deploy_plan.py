@@ -19,8 +19,8 @@ _LACKS: Final = {
     "data_mount": "restarts on another host, EMPTY unless its image declares a volume; mount one for its data",
     "private_network": "waits for 'gary promote'; its network_mode rules out an automatic failover",
     "third_node": (
-        "waits for 'gary promote'; to automate that, add a third machine with 'gary setup --voter HOST', which "
-        "'partition: failover' needs"
+        "waits for 'gary promote'; 'partition: failover' needs three nodes that are up; if you have only two, add a "
+        "third machine with 'gary setup --voter HOST'"
     ),
 }
 

@@ -271,7 +271,7 @@ class Group:
             # The host may have been off for days. A later date would hide that the new home's writes are missing.
             current_s = local.store.current_s(local.store.newest)
             taken_s = current_s and math.nextafter(current_s, math.inf)
-            kept_for = "the writes after that time that a failover left behind"
+            kept_for = "this host's last writes, which a failover left behind"
             local.take_snapshot(live, stepped_down, kept_for, taken_s=taken_s)
 
     def keep_for_drill(self, position: Position | None) -> None:

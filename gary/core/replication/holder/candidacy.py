@@ -347,7 +347,10 @@ class Candidacy:
                 self._stood_at = group.now
             self.election = election = stand(group.voter, heard, newest, accepts_loss=accepts_loss)
             if election is None:
-                self._wait("no reachable copy is recent enough")
+                if newest is not None and newest.term < group.record.term:
+                    self._wait("its first copy as the new home has not arrived")
+                else:
+                    self._wait("no reachable copy is recent enough")
                 return
             self._asked_at = -math.inf
             group.save_voter(replace(group.voter, attempt=election.term))
