@@ -278,12 +278,14 @@ class CurrentData(Checker):
 def _own_snapshots(succession: Succession) -> list[Tree]:
     """Return the snapshots on the new writer's host. It may have exported one, if replication has just ended.
 
-    Those from before another node's later term do not count. Their last writes have lost out, and are only kept.
+    Those from before another node's later term do not count. Their last writes have lost out, and are only kept. So is
+    live data of which the agent had no record. Its age is unknown, so any snapshot of a real term takes precedence.
     """
     writer, store = succession.writer, succession.writer.store or succession.before.store
     found = None if store is None else writer.host.data.stores.get(store)
     stored = () if found is None else found.snapshots.values()
     trees = [(read_snapshot(snapshot).position.term, tree) for snapshot, tree in stored]
+    trees = [(term, tree) for term, tree in trees if term.force] or trees
     later = [term for term, _ in trees if term.candidate != writer.node]
     return [tree for term, tree in trees if all(term >= other for other in later)]
 

@@ -20,12 +20,14 @@ from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, Successions
 from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies
 from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.faults.disks import roll_back_disk
 from simulations.faults.hosts import empty_host
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.operator_commands import CommandLog
 from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.support import claim_slot
+from tests.simulations.test_replication import group_on
 
 pytestmark = pytest.mark.long
 
@@ -140,6 +142,33 @@ def test_a_service_may_not_ignore_the_snapshots_on_its_host_when_replication_end
     it.cluster.transfer_service.stores.watch(export_nothing)
     it.change(None)
     assert said(it.current_data) == ["n0 serves web/1 after n0, although it has a newer snapshot"]
+
+
+def test_data_of_which_the_agent_has_no_record_is_kept_but_does_not_count_as_a_newer_snapshot() -> None:
+    world = Replicated()
+    cluster = world.cluster
+    checker = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), CommandLog(cluster)))
+    home = world.deploy(database(Partition.HEAL, None))
+    backup = home.storage.copy()
+    world.deploy(database(Partition.HEAL))
+    cluster.run(28.0)
+    cluster.kill(home)
+    roll_back_disk(home, backup)
+    others = cluster.live()
+    cluster.answer(others[0], "scale", {"app": "shop", "services": {"web": 0}})
+    cluster.run(40.0)  # Another node becomes the home, and writes nothing.
+    for host in others:
+        host.fails_transfers = True
+    cluster.start(home)
+    cluster.run(10.0)
+    for host in others:
+        cluster.kill(host)
+    cluster.answer(home, "scale", {"app": "shop", "services": {"web": 1}})
+    assert world.until_served(120.0) is home
+    cluster.run(1.0)
+    checker.look(cluster)
+    assert "data from before the agent's state was lost" in [s.reason for s in group_on(home).local.store.snapshots]
+    assert said(checker) == []
 
 
 @pytest.mark.parametrize("off", [("n0",), ("n1",), ("n0", "n1")], ids=" and ".join)
