@@ -128,7 +128,7 @@ def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment
     if live:
         working = [promise for promise in live if not promise.yielding]
         is_bound = any(promise.node in where for promise in live)
-        replaceable = not working and not is_bound and _may_try_another_node(state, slot)
+        replaceable = not working and not is_bound and _may_try_another_node(state, slot, live)
         return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
     lost = [promise for promise in state.active_promises.get(slot, ()) if promise.node not in view.alive]
     where = where or reserved_for(state, view, slot)
@@ -138,8 +138,13 @@ def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment
     return SlotAssignment(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
 
 
-def _may_try_another_node(state: State, slot: Slot) -> bool:
-    """Whether a failing slot should be tried on another node. A service with host-specific needs may try all nodes."""
+def _may_try_another_node(state: State, slot: Slot, live: list[Promise]) -> bool:
+    """Whether an offered slot should be tried on another node. A service with host-specific needs may try all nodes.
+
+    So may a version that is healthy now, as on a draining node. Its earlier failures were not the image's fault.
+    """
+    if any(promise.state is PromiseState.HEALTHY and state.is_current(promise) for promise in live):
+        return True
     service = state.service(slot)
     has_needs = service is not None and (is_choosy(service) or service.replicate is not None)
     return len(state.failed_at(slot)) < FAILED_NODES_MAX or has_needs
