@@ -23,9 +23,10 @@ from simulations.host import Host
 class JustifiedStops(Checker):
     """Checks that the container of a wanted slot is stopped only if another node has taken the slot over.
 
-    Stopping is a violation if no disk has a promise to run the slot. It is also a violation if the host withdrew its
-    promise while all other promises were failing, unless it was not healthy itself and another node is trying in its
-    place. Finally, it is a violation if the host still promises that the slot is healthy there.
+    Stopping is a violation if no disk has a promise to run the slot, unless the host withdrew its promise while the
+    slot was not wanted. It is also a violation if the host withdrew its promise while all other promises were failing,
+    unless it was not healthy itself and another node is trying in its place. Finally, it is a violation if the host
+    still promises that the slot is healthy there.
 
     A slot is not wanted on a host if an operator has moved it elsewhere, or if it was not healthy and lacked the data
     that another service writes elsewhere, or if another host has taken over its replicated data.
@@ -45,6 +46,8 @@ class JustifiedStops(Checker):
 
         A later generation, or the failure of either replica, may reach the disk together with the withdrawal.
         """
+        self._withdrawn_unwanted: set[tuple[DeploymentId, Slot, Claim]] = set()
+        """The promises that were withdrawn while unwanted. Their slots may be wanted again before the drain ends."""
         self._announced: dict[tuple[str, int, str, Slot], PromiseState] = {}
         """The last state in the events of each host's current agent, by deployment name and slot."""
 
@@ -69,12 +72,17 @@ class JustifiedStops(Checker):
         if any(move_target(state, slot) not in ("", host.node) for state in known):
             return
         is_unpromised = all(p.state is PromiseState.WITHDRAWN for s in on_disks for p in s.by_slot.get(slot, ()))
-        if is_unpromised and not (own is not None and _belongs_elsewhere(own.state, host, slot)):
+        if is_unpromised and not (own is not None and self._may_stop_unpromised(own.state, host, id, slot)):
             self.found(cluster, f"{host.name} stopped {slot} although no node has promised to run it")
         elif (host.name, id, slot) in self._unjustified or self._is_withdrawing_unjustified(host, id, slot):
             self.found(cluster, f"{host.name} stopped {slot} without knowing of another node that runs it")
         elif own is not None and _is_promised_healthy(own.state, host, found, present):
             self.found(cluster, f"{host.name} stopped {slot} although it promises that the slot is healthy there")
+
+    def _may_stop_unpromised(self, state: State, host: Host, id: DeploymentId, slot: Slot) -> bool:
+        promise = state.promise(host.node, slot)
+        was_unwanted = promise is not None and (id, slot, promise.claim) in self._withdrawn_unwanted
+        return was_unwanted or _belongs_elsewhere(state, host, slot)
 
     def _record_decision(self, host: Host, event: Event) -> None:
         if event.kind != "promise" or not event.state or host.agent is None:
@@ -89,8 +97,11 @@ class JustifiedStops(Checker):
                 is_kept = any(
                     other.state is PromiseState.HEALTHY or _takes_over_failed(other, host, was) for other in others
                 )
-                if is_kept or not is_expected(deployment.state.spec, own.slot):
+                is_wanted = is_expected(deployment.state.spec, own.slot)
+                if is_kept or not is_wanted:
                     self._justified.add((id, own.slot, own.claim))
+                if not is_wanted:
+                    self._withdrawn_unwanted.add((id, own.slot, own.claim))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         """Record the promises that a host withdraws without knowing of another node that runs the slot."""

@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from gary.core.deployments.containers import admission, supervisor
 from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX
 from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.scheduling.assignment import Withdrawal
 from gary.core.deployments.updates import slot_updater
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
 from tests.simulations.support import Safely, is_whole
@@ -75,6 +77,41 @@ def test_a_member_that_never_acknowledges_delays_the_stop_for_a_bounded_time() -
     next(host for host in traffic.cluster.hosts if host not in members).timing.write_s = (600.0, 600.0)
     traffic.cluster.post(members[0], "scale", {"app": "shop", "services": {"web": 1}})
     assert traffic.cluster.run_until(lambda: bool(traffic.signals), HEARING_S_MAX + 1.0)
+
+
+def scaled_down_and_up() -> tuple[Traffic, Safely]:
+    """Return a cluster that wants a new version of web/3 while the old one drains. No host may take the replica."""
+    traffic, safely = traffic_of(shop(replicas=3)), Safely()
+    traffic.cluster.watch(safely)
+    command(traffic, "scale", services={"web": 2})
+    for host in traffic.cluster.hosts:
+        traffic.cluster.post(host, "drain", {})
+    traffic.cluster.run(0.5)
+    traffic.deploy(shop(replicas=3, image="web:2"))
+    assert not traffic.signals
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), HEARING_S_MAX)
+    return traffic, safely
+
+
+def test_the_stop_that_a_scale_down_began_is_justified_although_the_replica_is_wanted_again() -> None:
+    traffic, safely = scaled_down_and_up()
+    assert (traffic.signals[0].slot, traffic.signals[0].routed_by) == ("web/3", [])
+    assert safely.violations == []
+
+
+def test_the_absence_checker_finds_a_wanted_replica_that_is_stopped_after_an_earlier_scale_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    traffic, safely = scaled_down_and_up()
+    host = traffic.one("web/3").host
+    traffic.cluster.answer(host, "undrain", {})
+    assert traffic.cluster.run_until(lambda: is_whole(traffic.cluster, host), 30.0)
+    faulty = {"web/3": Withdrawal("for no reason")}
+    for module in (supervisor, admission):
+        monkeypatch.setattr(module, "reason_to_withdraw", lambda state, view, own: faulty.get(own.slot))
+    traffic.cluster.post(host, "drain", {})
+    traffic.cluster.run(HEARING_S_MAX)
+    assert safely.violations == [f"{host.name} stopped web/3 although no node has promised to run it"]
 
 
 @pytest.mark.long
