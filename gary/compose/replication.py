@@ -94,7 +94,11 @@ def _replicate(node: Node, problems: Problems) -> Replicate | None:
     max_data_loss_s = read("max_data_loss", values.duration_s, round(_INTERVALS_OF_LOSS * every_s, 9))
     if max_data_loss_s <= every_s:
         reason = f"must be longer than every ({every_s:g}s), because a copy is that old before the next one is made"
-        raise InvalidValue(entries["max_data_loss"].value.place, reason, "Remove it to allow three intervals")
+        hint = "Remove it to allow three intervals"
+        if "every" not in entries:
+            reason = f"must be longer than every, which is not set, so snapshots may be up to {every_s:g}s apart"
+            hint = "Set every to a third of it"
+        raise InvalidValue(entries["max_data_loss"].value.place, reason, hint)
     size_bytes = read("size", values.size_bytes, default.size_bytes)
     is_default_explicit = "every" in entries and every_s == default.every_s
     return Replicate(copies, every_s, max_data_loss_s, history_bytes, size_bytes, is_default_explicit)

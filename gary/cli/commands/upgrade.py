@@ -15,7 +15,7 @@ def upgrade(
     context: typer.Context,
     finish: Annotated[
         bool,
-        typer.Option("--finish", help="Finish the upgrade. Afterwards no node can be downgraded to the older version."),
+        typer.Option("--finish", help="Finish the upgrade. Afterwards no node can return to an older data format."),
     ] = False,
     as_json: AsJson = False,
 ) -> None:

@@ -114,7 +114,12 @@ def test_services_that_share_data_get_the_settings_of_the_one_that_has_them() ->
         ({"a": service(replicate={"copies": 0})}, "a.x-gary.replicate.copies", "between 1 and 5"),
         ({"a": service(replicate={"copies": 6})}, "a.x-gary.replicate.copies", "between 1 and 5"),
         ({"a": service(replicate={"every": "999ms"})}, "a.x-gary.replicate.every", "between 1s and"),
-        ({"a": service(replicate={"max_data_loss": "1m"})}, "a.x-gary.replicate.max_data_loss", "longer than every"),
+        ({"a": service(replicate={"max_data_loss": "1m"})}, "a.x-gary.replicate.max_data_loss", "which is not set"),
+        (
+            {"a": service(replicate={"every": "9s", "max_data_loss": "9s"})},
+            "a.x-gary.replicate.max_data_loss",
+            "longer than every",
+        ),
         ({"a": service(replicate={"history": "much"})}, "a.x-gary.replicate.history", "invalid size"),
         ({"a": service(replicate={"evry": "1s"})}, "a.x-gary.replicate.evry", "unknown"),
         ({"a": service("data:/d", partition="failover")}, "a.x-gary.partition", "needs replicate"),

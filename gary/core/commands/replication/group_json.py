@@ -27,7 +27,7 @@ from gary.identity import NodeId
 from gary.shell_commands import shell_command
 from gary.spec import Partition
 
-_NO_PROMOTION = ("taking_over", "no_copy", "may_be_serving")
+_NO_PROMOTION = ("taking_over", "no_copy", "holders_unable", "may_be_serving")
 """The reasons to wait that ``gary promote`` does not end."""
 
 
@@ -286,7 +286,8 @@ class GroupJson:
         if not holders and home is not None:
             return "no_copy", f"{cause}, and no other reachable node has a copy"
         if holders and all(each.grade is Grade.UNABLE for each in holders.values()):
-            obstacles = [f"{self.names(node)} cannot take over: {each.reason}" for node, each in holders.items()]
+            node, fitness = next(iter(holders.items()))
+            return "holders_unable", f"{cause}; {self.names(node)} cannot take over: {fitness.reason}"
         if spec.mode is Partition.HEAL and home is None:
             obstacles.append(f"a holder will take over, but first waits for {name} if it has just booted or is alone")
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
