@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 
 from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.failover import stages
@@ -14,6 +15,7 @@ from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.identity import NodeId
+from gary.spec.replication import Replicate
 
 
 class Holder:
@@ -71,9 +73,27 @@ class Holder:
         elif saved.stage is Stage.RELEASED and store.contents is not None:
             store.change(DiscardLiveData(saved.store), lambda: group.save(stages.note_discarded(group.saved)))
         elif is_unknown and is_replicating(group.state, group.id) and not self._candidacy.is_founder():
-            # The agent has no record of these writes, so the snapshot gets a term that no election uses.
-            term, reason = Term(0, group.here.node, 0, group.here.node), "data from before the agent's state was lost"
-            group.take_snapshot(term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
+            self._keep_unknown_data()
+
+    def _keep_unknown_data(self) -> None:
+        """Replace live data of which the agent has no record with a snapshot, unless it turns out to be current."""
+        group, home = self._group, self._group.record.home
+        # The agent's state may be from before this node became the home. The former home would then answer with that
+        # term, which the document lacks if the application has been removed since.
+        if home != group.here.node and home not in group.reports and not group.is_due(self._started_at + WAIT_S):
+            self._ask([home])
+            return
+        # The agent has no record of these writes, so the snapshot gets a term that no election uses.
+        term, reason = Term(0, group.here.node, 0, group.here.node), "data from before the agent's state was lost"
+        group.take_snapshot(term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
+
+    def _ask(self, nodes: Collection[NodeId]) -> None:
+        """Request a report from ``nodes``, at most once in each renewal interval."""
+        group = self._group
+        if group.is_due(self._asked_at + RENEW_S):
+            self._asked_at = group.now
+            group.send(nodes, Kind.QUERY)
+            group.wake(group.now + RENEW_S)
 
     def _copy(self) -> None:
         group, record = self._group, self._group.record
@@ -96,17 +116,16 @@ class Holder:
     def _source(self) -> NodeId:
         """Return the node to copy from: the home or, while that is up and is not heard from, another holder."""
         group, record, spec = self._group, self._group.record, self._group.spec
-        if spec is None or record.home not in group.here.cluster.alive or not self.keeps_copies:
+        if record.home not in group.here.cluster.alive or not self.keeps_copies:
             return record.home
-        # Even an idle home reports once in each interval. A longer silence means that the path to it is broken.
+        # Even an idle home reports once in each interval. A longer silence means that the path to it is broken, or that
+        # this node's record is outdated. The replies correct that, which a group that the spec lacks needs to end.
         _, heard_at = group.reports.get(record.home, (None, self._started_at))
-        if self._transfers.is_resuming(record.home) or not group.is_due(heard_at + spec.settings.every_s + 4 * RENEW_S):
+        every_s = (Replicate() if spec is None else spec.settings).every_s
+        if self._transfers.is_resuming(record.home) or not group.is_due(heard_at + every_s + 4 * RENEW_S):
             return record.home
         others = [node for node in sorted(record.holders - {group.here.node}) if node in group.here.cluster.alive]
-        if group.is_due(self._asked_at + RENEW_S):
-            self._asked_at = group.now
-            group.send([*others, record.home], Kind.QUERY)
-            group.wake(group.now + RENEW_S)
+        self._ask([*others, record.home])
         copies = [(r.newest, node) for node in others if (r := group.report_of(node, group.now - WAIT_S)) and r.newest]
         return max(copies)[1] if copies else record.home
 

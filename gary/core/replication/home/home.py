@@ -94,7 +94,7 @@ class Home:
                 "turn replicate on again, and move one of them"
             )
         if self._is_exporting():
-            failure = errors.get(ExportData) or errors.get(TakeSnapshot)
+            failure = errors.get(ExportData) or errors.get(TakeSnapshot) or self.data_failure()
             return failure or "stopped while its data is moved out of replicated storage"
         if Stage.STARTING in (group.saved.stage, group.durable.stage):
             reason = (
