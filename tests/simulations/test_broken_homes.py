@@ -15,7 +15,7 @@ from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
 from simulations.host import Host
-from tests.simulations.replicated import OFTEN, Replicated, database, snapshots
+from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
 from tests.simulations.support import app, soak
 from tests.simulations.test_what_if import facts_of
 
@@ -305,6 +305,31 @@ def test_a_holder_does_not_take_over_a_replica_whose_host_port_another_replica_h
     assert "publishes the same host port there" in str(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
     cluster.start(cluster.hosts[2])
     assert cluster.run_until(lambda: cluster.running() == before, 15.0)
+
+
+@in_both_modes
+def test_a_replica_that_is_scaled_up_again_leaves_a_home_where_another_replica_now_has_its_host_port(mode):
+    world = Replicated()
+    cluster = world.cluster
+    first = world.deploy(database(mode, ports=(Port(80, host=80),)))
+    cluster.answer(first, "scale", {"app": "shop", "services": {"web": 2}})
+    cluster.run(15.0)
+    (second,) = set(world.serving()) - {first}
+    cluster.answer(first, "scale", {"app": "shop", "services": {"web": 1}})
+    cluster.run(15.0)
+    (spare,) = set(cluster.hosts) - {first, second}
+    spare.engine.go_down()
+    cluster.kill(first)
+    assert world.until_served(but=first) is second
+    spare.engine.come_up()
+    cluster.start(first)
+    cluster.run(30.0)
+
+    cluster.answer(first, "scale", {"app": "shop", "services": {"web": 2}})
+    assert cluster.run_until(lambda: len(world.serving()) == 2, 30.0)
+    (third,) = set(world.serving()) - {second}
+    assert live_data(third)[0].host == second.name
+    assert list(cluster.running()["web/1"]) == [second.name]
 
 
 def test_a_broken_application_does_not_travel() -> None:

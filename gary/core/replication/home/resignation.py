@@ -20,7 +20,7 @@ from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import Intent, Kind, Stage
 from gary.core.io.snapshot_requests import StartFromSnapshot, TakeSnapshot
-from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
+from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving, port_conflict
 from gary.core.replication.home.handover import (
     RESIGN_WHILE_DOWN,
     RESIGN_WHILE_SERVING,
@@ -145,10 +145,16 @@ class Resignation:
         """Return this home's fitness according to its checks. It needs no image or capacity for what runs."""
         group, here = self._group, self._group.here
         obstacle = self._home.data_failure() or group.host_failure() or self._lease_error() or self._start_error()
-        obstacle = obstacle or group.store.space_error
+        obstacle = obstacle or group.store.space_error or self._port_conflict()
         if not obstacle and not here.conditions.faults:
             return Fitness()
         return fitness_of(here, group.state, group.slots, here.node, SelfReport(obstacle=obstacle))
+
+    def _port_conflict(self) -> str:
+        """While a replica is scaled down, another one may take over on its home. That one keeps the host port."""
+        group, node = self._group, self._group.here.node
+        is_promised = any(promise.slot in group.slots for promise in group.state.promises_of(node))
+        return "" if is_promised else port_conflict(group.state, group.slots, node)
 
     def _lease_error(self) -> str:
         return self._lease.error if len(self._group.record.all_voters) > 1 else ""
