@@ -131,7 +131,7 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
     view.tell(f"Deploying {wanted} replicas through {deploy_node.name} …")
     started = time.monotonic()
     deploy_node.client.call(ops.DEPLOY, spec=to_json(spec))
-    status = _watch(deploy_node, spec.name, view, started, lambda status: _healthy(status) == wanted)
+    status = _watch(deploy_node, spec.name, view, started, lambda status: _is_settled(status, wanted))
     elapsed_s = time.monotonic() - started
     view.tell(f"  {wanted} replicas are healthy after {elapsed_s:.1f} s: {_holders(status)}.")
     return {f"{wanted} replicas healthy": elapsed_s}
@@ -142,18 +142,17 @@ def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     victim, witness = cluster.agents[0], cluster.agents[1]
     before = _status(witness, "demo") or _status(victim, "demo") or {}
     lost = [slot.get("slot") for slot in before.get("slots", ()) if slot.get("node") == victim.node]
-    wanted = _healthy(before)
+    wanted = sum(service["wanted"] for service in before.get("services", ()))
     view.tell(f"Killing {victim.name} with its {len(lost)} containers …")
     started = time.monotonic()
     cluster.kill(victim)
     noticed: list[float] = []
 
     def has_recovered(status: Answer) -> bool:
-        holders = [slot for slot in status.get("slots", ()) if slot.get("state") == "healthy"]
         if not noticed and _is_reported_dead(status, victim):
             noticed.append(time.monotonic() - started)
-        elsewhere = all(slot.get("node") != victim.node for slot in holders)
-        return bool(noticed) and elsewhere and len(holders) == wanted
+        elsewhere = all(slot.get("node") != victim.node for slot in status.get("slots", ()))
+        return bool(noticed) and elsewhere and _is_settled(status, wanted)
 
     status = _watch(witness, "demo", view, started, has_recovered)
     elapsed_s = time.monotonic() - started
@@ -239,8 +238,11 @@ def _alive(agent: DemoAgent) -> int:
         return 0
 
 
-def _healthy(status: Mapping[str, Any]) -> int:
-    return sum(slot.get("state") == "healthy" for slot in status.get("slots", ()))
+def _is_settled(status: Answer, wanted: int) -> bool:
+    """Whether each replica is healthy and runs once. On a slow machine, a false alarm can start one twice."""
+    slots = status.get("slots", ())
+    healthy = {slot.get("slot") for slot in slots if slot.get("state") == "healthy"}
+    return len(slots) == len(healthy) == wanted
 
 
 def _is_reported_dead(status: Answer, victim: DemoAgent) -> bool:

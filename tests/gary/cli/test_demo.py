@@ -11,10 +11,11 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from gary.cli.demo import cluster
+from gary.cli.demo import cluster, command
 from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[3]
@@ -94,3 +95,22 @@ def test_a_chosen_port_is_not_chosen_again_before_its_agent_listens(monkeypatch:
         cluster.free_ports(1)
     with socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 1)):
         pass
+
+
+def test_the_demo_waits_until_each_replica_is_healthy_and_runs_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    def status(*replicas):
+        slots = [{"slot": slot, "node": node, "node_name": node, "state": "healthy"} for slot, node in replicas]
+        return {"slots": slots, "services": [{"wanted": 2}]}
+
+    statuses = [
+        status(("web/1", "a"), ("web/2", "b"), ("web/2", "c")),
+        status(("web/2", "b"), ("web/2", "c")),
+        status(("web/1", "c"), ("web/2", "b")),
+    ]
+    agents = [SimpleNamespace(name=name, node=name) for name in "abc"]
+    told = []
+    monkeypatch.setattr(command, "_status", lambda agent, app: statuses.pop(0))
+    view = SimpleNamespace(tell=told.append, update=lambda status, elapsed_s: None)
+    command._lose_a_node(SimpleNamespace(agents=agents, kill=lambda agent: None), view)
+    assert told[-1].startswith("  2 replicas are healthy again")
+    assert told[-1].endswith("c (1) took over.")
