@@ -389,6 +389,10 @@ class Cluster:
         """Return the time when ``node`` went down, or this agent's start time if the node was never seen."""
         return self._missing.get(node, self._forgotten.get(node, self._started_at))
 
+    def died_at(self, node: NodeId) -> float:
+        """Like ``missing_since``, but giving up the wait for the node's agent does not restart this time."""
+        return self._vanished.get(node, self.missing_since(node))
+
     def vanished_with(self, node: NodeId) -> frozenset[NodeId]:
         """Return ``node`` and all nodes that went down at about the same time, even if they have since returned."""
         at = self._vanished.get(node)

@@ -41,6 +41,19 @@ def test_a_stateless_replica_keeps_its_clients_through_a_short_pause_of_its_agen
     assert traffic.cluster.run_until(lambda: standing(web, client) is Standing.REPLACED, 25.0)
 
 
+def test_a_replica_whose_agent_has_crashed_loses_its_clients_once_its_replacement_is_healthy() -> None:
+    traffic = traffic_of(shop())
+    old, client = web_and_client(traffic)
+    traffic.cluster.kill(old.host, with_host=False)
+
+    def is_replaced() -> bool:
+        others = (each for each in traffic.running(old.slot) if each.host is not old.host)
+        return any(standing(each, client) is Standing.HEALTHY for each in others)
+
+    assert traffic.cluster.run_until(is_replaced, 60.0, 0.1)
+    assert traffic.cluster.run_until(lambda: standing(old, client) is Standing.REPLACED, 2.0, 0.1)
+
+
 def test_connections_wait_longer_on_the_side_that_is_cut_off() -> None:
     cluster = traffic_of(shop()).cluster
     alone, *others = cluster.hosts

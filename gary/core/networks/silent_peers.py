@@ -85,7 +85,7 @@ class SilentPeers:
         return node in self._cluster.unresponsive and node not in self._cluster.left
 
     def _is_recent(self, node: NodeId) -> bool:
-        return node in self._cluster.alive or self._clock.now < self._cluster.missing_since(node) + RECENT_S
+        return node in self._cluster.alive or self._clock.now < self._cluster.died_at(node) + RECENT_S
 
     def _ping(self, nodes: Sequence[NodeId]) -> None:
         peers = {}
