@@ -230,7 +230,13 @@ class SnapshotHost:
             return 0
         size_bytes_max = 2 * request.size_bytes + request.shared_bytes + _UNEXPECTED_BYTES_MAX
         receive = ReceiveSnapshot(
-            pull.key, request.source, directory.incoming, size_bytes_max, pull.reserve_bytes, resumes
+            pull.key,
+            request.source,
+            directory.incoming,
+            size_bytes_max,
+            pull.reserve_bytes,
+            resumes,
+            request.size_bytes,
         )
         receiving = asyncio.ensure_future(self._content.open_cache().ask_worker(receive))
         try:

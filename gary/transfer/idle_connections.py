@@ -38,7 +38,7 @@ class IdleConnections:
                 connection.close()
             else:
                 return connection
-        return dial(source.host, source.ticket, key, timeout_s, reuses=True, **features)
+        return dial_source(source, key, timeout_s, **features)
 
     def keep(self, source: Source, connection: Connection) -> None:
         """Take over a connection whose server waits for another ticket."""
@@ -62,6 +62,11 @@ class IdleConnections:
 
     def _to(self, source: Source) -> list[_Idle]:
         return [each for each in self._idle if each.server == _server_of(source)]
+
+
+def dial_source(source: Source, key: str, timeout_s: float, **features: int) -> Connection:
+    """Open a new connection, which the server may keep for another ticket."""
+    return dial(source.host, source.ticket, key, timeout_s, reuses=True, **features)
 
 
 def _server_of(source: Source) -> tuple[str, int, str]:

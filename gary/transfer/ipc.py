@@ -134,7 +134,7 @@ class ReceiveSnapshot(NamedTuple):
     """A request to receive a ``SnapshotOffer`` into the empty ``directory``, which is beside the store's snapshots.
 
     It fails if it takes more than ``size_bytes_max``, or leaves less than ``reserve_bytes`` free. With ``resumes``, it
-    continues the interrupted request for the same directory instead.
+    continues the interrupted request for the same directory instead. ``expected_bytes`` is its announced size.
     """
 
     key: str
@@ -143,6 +143,7 @@ class ReceiveSnapshot(NamedTuple):
     size_bytes_max: int
     reserve_bytes: int
     resumes: bool = False
+    expected_bytes: int = 0
 
 
 class DropSnapshot(NamedTuple):

@@ -26,7 +26,7 @@ from gary.data import paths, send_stream
 from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, kill
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import ConnectionLost, DiskFull, Interrupted, TransferFailed
-from gary.transfer.idle_connections import IdleConnections
+from gary.transfer.idle_connections import IdleConnections, dial_source
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
 from gary.transfer.protocol import Connection, Message, number
 from gary.transfer.shared_stream import Prefix, after
@@ -35,7 +35,7 @@ from gary.transfer.snapshot_programs import Program, Streams
 SILENCE_S_MAX = 5.0
 _SEND_TIMEOUT_S: Final = 120.0
 _REUSE_BYTES_MAX: Final = 2**18
-"""After a larger stream, the kernel's measurements of the connection would mislead the pacing of the next one."""
+"""A larger stream gets a connection of its own, because the kernel's earlier measurements would mislead the pacing."""
 _SPACE_CHECK_S: Final = 0.02
 _DISK_FULL: Final = "cannot receive the snapshot: the disk is full"
 _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /snapshots "/snapshots/$0"'
@@ -121,8 +121,9 @@ class _Receiver:
         source, stream = request.source, self._program.process.stdin
         assert stream is not None
         features = {"send_stream_2": send_stream.can_receive_version_2(), **self.received._asdict()}
+        begin = connections.begin if request.expected_bytes <= _REUSE_BYTES_MAX else dial_source
         with ExitStack() as stack, suppress(BrokenPipeError):  # The program's status has the reason.
-            connection = stack.enter_context(closing(connections.begin(source, request.key, SILENCE_S_MAX, **features)))
+            connection = stack.enter_context(closing(begin(source, request.key, SILENCE_S_MAX, **features)))
             response = _Response(connection)
             chunks = response.chunks(count)
             for chunk in chunks if "resumes" in response.message else after(self.received, chunks):

@@ -118,6 +118,18 @@ async def test_small_snapshots_share_a_connection_and_each_needs_its_ticket(home
     assert client_addresses(first) == []
 
 
+async def test_a_large_snapshot_gets_a_new_connection(home: StoreHost, holder: StoreHost) -> None:
+    """The kernel remembers a kept connection's shortest round trip. After a route change, that would slow the copy."""
+    data = await home.create_live()
+    await home.take("1")
+    shell(data, "head -c 1M /dev/urandom > file")
+    await home.take("2")
+    await holder.ask(first := await home.offer("1"))
+    (kept,) = client_addresses(first)
+    await holder.ask(await home.offer("2", "1", size_bytes=2**20))
+    assert client_addresses(first) == [kept]
+
+
 async def test_a_snapshot_is_not_sent_directly_while_a_backup_reads_it(home: StoreHost, holder: StoreHost) -> None:
     data = await home.create_live()
     await home.take("1")
