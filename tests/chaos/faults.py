@@ -11,7 +11,7 @@ from tests.chaos.application import NAME
 from tests.chaos.events import EVENTS, lose_power, pairs
 from tests.chaos.judge import NETWORK_LIMIT_S
 from tests.chaos.overloads import OVERLOADS
-from tests.chaos.recording import ADDRESS, Rule
+from tests.chaos.recording import ADDRESS, CACHE, Rule
 from tests.chaos.scene import HOLD_S, Check, Fault, Load, Scene
 from tests.chaos.systems import Swarm
 from tests.engines import host_faults
@@ -65,6 +65,7 @@ def _stopped_engine(scene: Scene) -> Iterator[None]:
 
 @contextmanager
 def _killed_agent(scene: Scene) -> Iterator[None]:
+    scene.step.diverging = [CACHE] if CACHE in scene.step.homes else []  # With heal, no fence stops the former home.
     with scene.client.exempting(scene.host.name):
         scene.host.agent.kill()
         time.sleep(LEASE_S)  # Until then, a home accepts writes that no agent copies.
