@@ -295,7 +295,8 @@ def _judge_data(recording: Recording, route: str, verdict: Verdict) -> None:
 
 def _times_with_two_homes(step: Step, route: str) -> Iterator[tuple[float, float]]:
     if route in step.diverging:
-        yield step.injected_at, step.in_place_at + TWO_HOMES_LIMIT_S
+        # A partition is over before the repair. A home without an agent learns of the takeover only after it.
+        yield step.injected_at, (step.repaired_at if step.destroys_data else step.in_place_at) + TWO_HOMES_LIMIT_S
 
 
 def _times_of_loss(step: Step, route: str) -> Iterator[tuple[float, float]]:

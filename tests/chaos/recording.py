@@ -110,7 +110,7 @@ class Step:
     cut_off: list[str] = field(default_factory=list)
     """The hosts that could not reach the others, and so could not know whether a home was serving."""
     diverging: list[str] = field(default_factory=list)
-    """The routes with ``partition: heal`` whose home was cut off, and that may therefore have had two homes."""
+    """The routes with ``partition: heal`` whose home was cut off or had no agent. They may have had two homes."""
     waiting: list[str] = field(default_factory=list)
     """The routes that may wait for an operator from ``again_at`` until the repair."""
     idle: list[float] = field(default_factory=list)

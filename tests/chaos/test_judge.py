@@ -268,6 +268,13 @@ def test_a_store_that_heals_may_lose_only_the_writes_around_a_partition(at: int,
     assert (not failure(recording), verdict(recording).lost_writes) == (is_allowed, 1)
 
 
+@pytest.mark.parametrize(("at", "is_allowed"), [(19, False), (20, True), (180, True), (181, False)])
+def test_a_store_that_heals_may_have_two_homes_until_its_agent_is_back(at: int, is_allowed: bool) -> None:
+    recording = recorded(homes=["orders"], diverging=["orders"], destroys_data=True)
+    recording.steps[0].stored["orders"].remove(at)
+    assert (not failure(recording)) == is_allowed
+
+
 def test_a_store_that_heals_may_not_come_back_empty_even_if_all_its_writes_were_recent() -> None:
     recording = healed()
     recording.requests = [each for each in recording.requests if each.sent_at >= 35]
