@@ -190,7 +190,9 @@ def _far_deploy(scene: Scene) -> None:
 def _rollback(scene: Scene) -> None:
     agent = scene.peer.agent
     scene.system.deploy(scene.peer)
+    has_address, began_at = ADDRESS in scene.system.placement()[scene.host.name], time.time()
     agent.gary_lines("drain", scene.host.name)
+    scene.step.address_move = [began_at, time.time()] if has_address else []
     agent.gary("undrain", scene.host.name)
     scene.system.deploy(scene.peer)
     agent.gary("rollback", NAME, "--yes")

@@ -171,13 +171,23 @@ def _failing_s(requests: Iterable[Request]) -> int:
     return len({int(each.sent_at) for each in requests if each.error})
 
 
+def _were_open_at_address_move(step: Step, failures: Sequence[Request]) -> bool:
+    """Whether all ``failures`` are from one round of requests during the move, which resets open connections."""
+    if not step.address_move:
+        return False
+    begin, end = step.address_move
+    rounds = {each.sent_at // REQUEST_INTERVAL_S for each in failures}
+    return len(rounds) == 1 and all(begin <= each.ended_at and each.sent_at <= end for each in failures)
+
+
 def _judge_rules(recording: Recording, requests: Sequence[Request], verdict: Verdict) -> None:
     step = verdict.step
     if Rule.SAME_DATABASE in step.rules and step.restarted:
         verdict.failures.append(f"the database restarted: {', '.join(step.restarted)}")
     if Rule.NO_DEATH in step.rules and step.deaths:
         verdict.failures.append(f"a live node was declared dead {step.deaths} times")
-    if Rule.NO_FAILED_REQUEST in step.rules and (failures := failed(requests, recording.exemptions)):
+    failures = failed(requests, recording.exemptions)
+    if Rule.NO_FAILED_REQUEST in step.rules and failures and not _were_open_at_address_move(step, failures):
         verdict.failures.append(f"{len(failures)} of {len(requests)} requests failed; last error: {failures[-1].error}")
     if len(set(step.replica_hosts)) < len(step.replica_hosts):
         verdict.failures.append(f"the replicas were not spread: {', '.join(map(str, step.replica_hosts))}")

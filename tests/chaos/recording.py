@@ -115,6 +115,8 @@ class Step:
     """The routes that may wait for an operator from ``again_at`` until the repair."""
     idle: list[float] = field(default_factory=list)
     """The begin and end of the time on a slow link before the copy."""
+    address_move: list[float] = field(default_factory=list)
+    """The begin and end of a drain of the floating address's active node."""
     replica_hosts: list[str] = field(default_factory=list)
     """The host of each replica of a service with no more replicas than there are hosts."""
     restarted: list[str] = field(default_factory=list)

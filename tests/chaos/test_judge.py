@@ -257,6 +257,14 @@ def test_only_a_host_that_is_cut_off_may_advise_a_promotion_while_the_home_serve
     assert (f"{host} advised a promotion" in failure(recording)) == fails
 
 
+@pytest.mark.parametrize(
+    ("failing", "is_allowed"), [((62,), True), ((62, 63), False), ((59,), False), ((66,), False), ((62, 70), False)]
+)
+def test_a_drain_may_fail_only_the_requests_that_are_open_when_the_address_moves(failing, is_allowed) -> None:
+    recording = recorded(*failing, rules=[Rule.NO_FAILED_REQUEST], address_move=[60, 65])
+    assert (not failure(recording)) == is_allowed
+
+
 def healed() -> Recording:
     return compared(range(50, 80), range(50, 60), rules=[Rule.LIKE_CONTROL], diverging=["orders"])
 
