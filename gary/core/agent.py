@@ -61,6 +61,8 @@ if TYPE_CHECKING:
 
 OBSERVE_S = 30.0
 RETRY_WRITE_S = 2.0
+LAST_WRITE_S = 2.0
+"""How long an agent that stops waits for its disk."""
 
 __all__ = ["Agent", "Settings"]
 
@@ -171,12 +173,21 @@ class Agent:
         here = self.here
         here.clock.now = now
         here.losses.save()
-        here.backups.prepare_exit(lambda: here.replicator.prepare_exit(handover_s, lambda: here.emit([Exit()])))
+        here.backups.prepare_exit(lambda: here.replicator.prepare_exit(handover_s, self._exit_when_saved))
         return self._finish()
+
+    def _exit_when_saved(self) -> None:
+        here = self.here
+        if here.write_queue.failure or not len(here.write_queue):
+            here.emit([Exit()])
+        else:
+            here.persist([], lambda at: here.emit([Exit()]))
+            here.clock.after(LAST_WRITE_S, lambda at: here.emit([Exit()]))
 
     def shut_down(self, limit_s: float, now: float) -> list[Effect]:
         """Hand over the stateless replicas, because the host is shutting down. ``Exit`` follows within ``limit_s``."""
         self.here.clock.now = now
+        self.here.losses.save()
         HostShutdown(self.here, limit_s).begin()
         return self._finish()
 

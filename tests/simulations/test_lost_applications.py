@@ -69,6 +69,34 @@ def test_a_loss_outlasts_gossip_and_restarts_and_is_told_to_a_new_node(is_expell
     assert safely.violations == []
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_reboot", [False, True], ids=["agent", "host"])
+def test_a_node_that_stops_saves_what_it_has_just_learned_although_its_disk_is_busy(is_reboot: bool) -> None:
+    cluster = cluster_of(2, 1)
+    other, home = cluster.hosts
+    id = shop_on(cluster, home)
+    other.written_at = cluster.clock.now + 0.3
+    if is_reboot:
+        cluster.shut_down(other)
+    else:
+        cluster.act(other, lambda agent, now: agent.prepare_exit(now))
+    assert cluster.run_until(lambda: other.agent is None, 5.0)
+    cluster.run(2.0)
+    cluster.kill(home)
+    cluster.start(other)
+    cluster.run(30.0)
+    assert_reported(cluster, other, id, "n1")
+
+
+def test_a_disk_that_hangs_does_not_keep_an_agent_from_stopping() -> None:
+    cluster = cluster_of(2, 1)
+    other, home = cluster.hosts
+    shop_on(cluster, home)
+    other.written_at = cluster.clock.now + 600.0
+    cluster.act(other, lambda agent, now: agent.prepare_exit(now))
+    assert cluster.run_until(lambda: other.agent is None, 3.0)
+
+
 def test_a_loss_is_known_after_all_hosts_lose_power_at_once() -> None:
     cluster = cluster_of(2, 1)
     other, home = cluster.hosts
