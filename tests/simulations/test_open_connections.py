@@ -78,3 +78,18 @@ def test_the_next_holder_of_an_address_resets_the_clients_of_a_dead_one() -> Non
         lan.probed.clear()
         site.cluster.run(4.0)
         assert bool(lan.probed) is is_probing
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("off_s", [0.5, 1.5, 3.0, 8.0])
+def test_the_clients_of_a_holder_that_reboots_are_reset_whichever_node_holds_the_address_next(off_s: float) -> None:
+    site = Site()
+    holder, lan = site.deploy(), site.cluster.lan
+    lan.clients[holder.name] = b"a client"
+    site.cluster.run(10.0)
+    site.cluster.kill(holder)
+    lan.clients.clear()
+    site.cluster.run(off_s)
+    site.cluster.start(holder)
+    successor = site.until_served(15.0)
+    site.wait(lambda: (successor.name, b"a client") in lan.probed, 2.0)

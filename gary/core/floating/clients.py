@@ -26,6 +26,8 @@ KEPT_S: Final = 600.0
 @dataclass(slots=True)
 class _Report:
     message: AddressClients
+    known_in: int
+    """The last boot epoch of its sender in which that had the list."""
     probed_since: float = math.inf
 
 
@@ -62,13 +64,16 @@ class Clients:
         self.received(self._node.node, AddressClients(self._id, self._address, self._node.boot_epoch, clients))
 
     def received(self, sender: NodeId, message: AddressClients) -> None:
-        self._reports[sender] = _Report(message)
+        self._reports[sender] = _Report(message, message.boot_epoch)
 
     def return_to(self, holder: NodeId) -> None:
-        """Send ``holder`` its own list from before its last start. It may have rebooted before the address moved."""
+        """Send ``holder`` its own list from before its last start. It may have rebooted before the address moved.
+
+        This node keeps the list, because it may get the address before ``holder`` can serve again.
+        """
         here, report = self._node, self._reports.get(holder)
-        if report is not None and report.message.boot_epoch < (here.cluster.alive.get(holder) or 0):
-            del self._reports[holder]
+        if report is not None and report.known_in < (epoch := here.cluster.alive.get(holder) or 0):
+            report.known_in = epoch
             here.outbox.send(holder, AddressClients(self._id, self._address, here.boot_epoch, report.message.clients))
 
     def to_probe(self, *, is_announcing: bool) -> tuple[bytes, ...]:
