@@ -213,7 +213,7 @@ class SnapshotHost:
             return WriteCheck(error)
         # An error lets the holders take over without the last writes, so a lack of space must not count as one.
         if disk.is_read_only_for_space:
-            return WriteCheck(needs_remount=disk.has_room_for_chunks())
+            return WriteCheck(needs_remount=disk.has_room_for_chunks(), space_error=disk.full_message)
         return WriteCheck(error, needs_remount=True) if disk.has_room_for_chunks() else WriteCheck()
 
     def _close(self, store: Store) -> None:

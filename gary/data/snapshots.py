@@ -149,10 +149,15 @@ class StoreContents:
 
 @dataclass(frozen=True, slots=True)
 class WriteCheck:
-    """``error``: why a write did not reach the disk. ``needs_remount``: the disk below the image works again."""
+    """``error``: why a write did not reach the disk. ``needs_remount``: the disk below the image works again.
+
+    ``space_error``: set while the image is read-only because its host was full. ``OpenStore`` may then fail, because
+    btrfs cannot read the metadata of a failed commit.
+    """
 
     error: str = ""
     needs_remount: bool = False
+    space_error: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -175,7 +175,7 @@ class StoreDirectory:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
         if is_full := (is_short or bool(error)) and self.is_full:
-            error = f"the disk that holds {self.disk.directory} is full; free up space"
+            error = self.disk.full_message
         if has_live_data and self.disk.sizes.get(self.path) and (lacking := self.disk.lacking_bytes()):
             size_error = (
                 f"cannot reserve replicate.size: the disk that holds {self.disk.directory} has no room for "

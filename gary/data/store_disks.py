@@ -92,6 +92,10 @@ class StoreDisk:
         return False
 
     @property
+    def full_message(self) -> str:
+        return f"the disk that holds {self.directory} is full; free up space"
+
+    @property
     def reserve_bytes(self) -> int:
         """The free space that is left to the services: no snapshot is taken or received with less."""
         return self._host_free_bytes + 64 * MIB

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.replication.group import Group
+from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
 from gary.runtime.base import ContainerState
 from gary.spec import Partition, Port, Spec
@@ -148,6 +149,37 @@ def test_a_held_service_stays_on_a_failed_disk_and_restarts_when_that_works_agai
     world.stores.failing.clear()
     assert world.cluster.run_until(lambda: not set(snapshots(world.others[0])) <= before, 30.0)
     assert world.until_served(10.0) is world.home
+
+
+@pytest.mark.every_case
+@in_both_modes
+@pytest.mark.parametrize("restarts", [False, True], ids=["same agent", "new agent"])
+def test_a_service_stays_on_an_image_that_a_full_host_has_made_unreadable(mode, restarts, monkeypatch) -> None:
+    def check_of_a_full_host(error: str = "", needs_remount: bool = False) -> WriteCheck:
+        return WriteCheck(needs_remount=needs_remount, space_error=error and "the disk is full")
+
+    def list_unless_aborted(stores, host: Host, store):
+        if (host, host.boots, store.deployment) in stores._aborted:
+            raise snapshot_stores.ContentFailed(snapshot_stores.IO_ERROR)
+        return listing(stores, host, store)
+
+    world = World(mode)
+    listing = type(world.stores)._listing
+    monkeypatch.setattr(type(world.stores), "_listing", list_unless_aborted)
+    monkeypatch.setattr(snapshot_stores, "WriteCheck", check_of_a_full_host)
+    term = group(world.home).local.record.term
+    world.stores.failing.add(world.home)
+    world.cluster.run(10.0)
+    if restarts:
+        world.cluster.restart(world.home)
+    world.cluster.run(120.0)
+    problems = world.cluster.answer(world.others[0], "status", {"app": "shop"})["problems"]
+    assert "data_disk_full" in [problem["code"] for problem in problems], problems
+    before = set(snapshots(world.others[0]))
+    world.stores.failing.clear()
+    assert world.cluster.run_until(lambda: not set(snapshots(world.others[0])) <= before, 60.0)
+    assert world.until_served(10.0) is world.home
+    assert group(world.home).local.record.term == term
 
 
 def test_a_holder_that_could_not_unmount_its_store_recovers_when_another_group_has_remounted_it(

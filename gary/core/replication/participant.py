@@ -454,7 +454,8 @@ class Participant:
         store = self.store
         write_error = self.writes.error or ("" if store.contents is None else store.contents.write_error)
         scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""
-        return store.errors.get(OpenStore) or write_error or store.errors.get(PullSnapshot) or scrub_error
+        open_error = store.read_only_error or store.errors.get(OpenStore)
+        return open_error or write_error or store.errors.get(PullSnapshot) or scrub_error
 
     def obstacle(self) -> str:
         """Return why this node could not start the services now, or an empty string."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from gary.core.failover.protocol import RENEW_S
 from gary.core.io.snapshot_requests import CheckStore, CloseStore
@@ -44,11 +45,12 @@ class WriteChecks:
         group = self._group
 
         def checked(result: WriteCheck) -> None:
-            if not result.error and group.store.contents is None:  # It is not mounted, so nothing was written.
-                result = WriteCheck(self._result.error)
+            if not result.error and group.store.contents is None:  # It is not open, so nothing was written.
+                result = replace(result, error=self._result.error)
             if result.error and result.error != self._result.error:
                 group.tell(result.error)
             self._result, self._running_since, self._checked_at = result, None, group.now
+            group.store.note_check(result)
             group.wake(group.now)
 
         if self._running_since is None and group.saved.has_store and group.now >= self._checked_at + every_s:
@@ -77,6 +79,7 @@ class WriteChecks:
 
         def closed(_: None) -> None:
             self._result, self._remounted_at = WriteCheck(self._result.error), group.now
+            store.note_check(self._result)
             store.update(None)
             for kind in list(store.errors):
                 store.forget_failure(kind)

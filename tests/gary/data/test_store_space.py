@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import (
     CheckStore,
     CloseStore,
@@ -126,21 +127,41 @@ async def test_a_chunk_for_which_the_host_has_no_room_gives_no_space_left(tmp_pa
         shell(data, "fallocate -l 2G large")
 
 
-async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with_its_writes(tmp_path: Path) -> None:
+def fail_in_a_tree_of_files(host: StoreHost, filler: Path) -> None:
+    fill(filler)
+    write_metadata_until_it_fails(host.directory.live / DATA)
+
+
+def fail_in_a_commit(host: StoreHost, filler: Path) -> None:
+    """Refuse all writes of a commit, as if they went beyond the reserved part. That makes subvolumes unreadable."""
+    disk = host.directory.disk
+    fill(filler)
+    shell(host.directory.live / DATA, "fallocate -l 400M large")
+    shell(disk.directory, f"mount -o remount,noflushoncommit {disk.root}")  # Its flush could fail before the commit.
+    (host.directory.live / DATA / "unsynced").mkdir()
+    shell(disk.directory, f"chattr +i {IMAGE}; ! btrfs filesystem sync {disk.root}; chattr -i {IMAGE}")
+    with pytest.raises(OSError, match="Input/output error"):
+        btrfs.subvolume(host.directory.live)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("fail", [fail_in_a_tree_of_files, fail_in_a_commit])
+async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with_its_writes(tmp_path, fail) -> None:
     async with host_with_disk(tmp_path, 4000) as (host, disk):
         data = await host.create_live()
         await host.take("1")
         shell(data, "echo synced > last; sync last")
-        fill(disk / "filler")
-        write_metadata_until_it_fails(data)
+        fail(host, disk / "filler")
         assert host.directory.disk.is_read_only
+        message = f"the disk that holds {host.directory.disk.directory} is full; free up space"
         for _ in range(2):
-            assert (await host.ask(OpenStore(STORE))).is_full
-            assert await host.ask(CheckStore(STORE)) == WriteCheck()
+            opened = await host.io.answer(OpenStore(STORE))
+            assert ("Input/output error" in opened.reason) if isinstance(opened, IoFailure) else opened.is_full
+            assert await host.ask(CheckStore(STORE)) == WriteCheck(space_error=message)
             await host.restart()
-        assert (await host.ask(OpenStore(STORE))).is_full
+        await host.io.answer(OpenStore(STORE))
         (disk / "filler").unlink()
-        assert await host.ask(CheckStore(STORE)) == WriteCheck(needs_remount=True)
+        assert await host.ask(CheckStore(STORE)) == WriteCheck(needs_remount=True, space_error=message)
         await host.ask(CloseStore(STORE))
         assert not (await host.ask(OpenStore(STORE))).write_error
         assert (data / "last").read_text() == "synced\n"

@@ -125,8 +125,10 @@ class Home:
     def data_failure(self) -> str:
         """Return why the live data cannot be used, or an empty string. Services keep running on a full disk."""
         group, contents = self._group, self._group.store.contents
-        if contents is None or group.writes.error:
-            return group.writes.error or group.store.errors.get(OpenStore, "")
+        if group.writes.error:
+            return group.writes.error
+        if contents is None:
+            return "" if group.store.read_only_error else group.store.errors.get(OpenStore, "")
         if group.saved.stage is Stage.READY and not contents.has_live_data:
             return DATA_MISSING
         if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
@@ -334,8 +336,12 @@ class Home:
         return max(copies).sequence >= self._schedule.minimum(group.now + RENEW_S) or group.writes.confirm(within_s)
 
     def _is_store_overdue(self) -> bool:
-        """Whether opening the store hangs. The minimum cannot rise then, so the lease must end."""
-        return self._group.store.contents is None and self._group.is_due(self._open_by)
+        """Whether opening the store hangs. The minimum cannot rise then, so the lease must end.
+
+        It need not rise while the image is read-only, because the copies then miss no further writes.
+        """
+        store = self._group.store
+        return store.contents is None and not store.read_only_error and self._group.is_due(self._open_by)
 
     def _raise_minimum(self) -> None:
         group = self._group

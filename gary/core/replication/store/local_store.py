@@ -15,7 +15,7 @@ from gary.core.io.base import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot, ReserveSpace
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
-from gary.data.snapshots import LIVE, Store, StoreContents, StoredSnapshot
+from gary.data.snapshots import LIVE, Store, StoreContents, StoredSnapshot, WriteCheck
 from gossip.backoff import Backoff
 
 RETRY_S = 5.0
@@ -40,6 +40,7 @@ class LocalStore:
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
     ``record`` returns the node's record.
     ``size_bytes``: that of the last ``open``. ``running``: the kind of the request in progress.
+    ``read_only_error``: the ``space_error`` of the last ``WriteCheck``.
     ``may_have_imported``: an import is running or has failed, so there may be live data that ``contents`` lacks.
     """
 
@@ -54,6 +55,7 @@ class LocalStore:
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
         self.running: type | None = None
+        self.read_only_error = ""
         self._accepts_damage = self._is_awaited = self.may_have_imported = False
         self.size_bytes = 0
         self.watched: Watch | None = None
@@ -112,7 +114,10 @@ class LocalStore:
     @property
     def space_error(self) -> str:
         """The message that the store is full, or an empty string."""
-        return self.contents.write_error if self.contents is not None and self.contents.is_full else ""
+        return self.contents.write_error if self.contents and self.contents.is_full else self.read_only_error
+
+    def note_check(self, result: WriteCheck) -> None:
+        self.read_only_error = result.space_error
 
     def find(self, position: Position | None) -> Snapshot | None:
         return next((snapshot for snapshot in reversed(self.snapshots) if snapshot.position == position), None)
