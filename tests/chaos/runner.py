@@ -147,6 +147,8 @@ class _Runner:
                 step.repaired_at = time.time()
             self._settle(judge.jobs_due_from(step))
             step.hanging["repair"] = self._client.hanging()
+            if step.hanging["repair"]:
+                self._client.resubscribe()  # Otherwise every later step would fail too.
             step.ended_at = time.time()
             if self._system.floating:
                 step.holders = [each.name for each in holders(self._system.hosts, self._system.floating)]
