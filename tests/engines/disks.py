@@ -27,6 +27,20 @@ trap 'fsfreeze --unfreeze /proc/self/fd/3' EXIT
 fsfreeze --freeze /proc/self/fd/3
 timeout 100 cp "$2" "$3"
 """
+FAIL_A_COMMIT = """
+mount=$(findmnt -no TARGET --target .)
+image=$(losetup -nO BACK-FILE "$(findmnt -nvo SOURCE "$mount")")
+fallocate -l 400M large
+mount -o remount,noflushoncommit "$mount"  # Its flush could fail before the commit.
+mkdir unsynced
+trap 'chattr -i "$image"' EXIT
+chattr +i "$image"
+! btrfs filesystem sync .
+"""
+"""Run in an image whose host is full, this refuses all writes of a commit, as if they went beyond the reserved part.
+
+btrfs then cannot read the metadata that the commit has changed, which includes the list of subvolumes.
+"""
 
 
 class Disk:

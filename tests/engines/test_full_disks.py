@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from gary.core.failover.protocol import LEASE_S
-from tests.engines.disks import write_metadata_until_it_fails
+from tests.engines.disks import FAIL_A_COMMIT, write_metadata_until_it_fails
 from tests.engines.engines import IMAGE
 from tests.engines.host_faults import full_disk, paused
 from tests.engines.hosts import Cluster, Host, cluster
@@ -123,8 +123,8 @@ def test_a_home_that_stays_full_hands_over_every_write(scene: Scene, is_filled_b
         assert len(files) >= scene.service.synced()
 
 
-@pytest.mark.parametrize("crashes", [False, True])
-def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_write(crashes: bool) -> None:
+@pytest.mark.parametrize(("in_commit", "crashes"), [(False, False), (False, True), (True, False)])
+def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_write(in_commit, crashes) -> None:
     require_engines()
     require_btrfs()
     with cluster(3, has_disks=True) as hosts:
@@ -143,7 +143,11 @@ def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_wri
         with scene.service.log, scene.control.log, ExitStack() as stack:
             with paused(home):
                 stack.enter_context(full_disk(home))
-                write_metadata_until_it_fails(scene.service.root / "data")
+                if in_commit:
+                    data = f"{home.agent.directory}/replication/*/groups/*/live/data/*/data"
+                    home.machine.run(["sh", "-ec", f"cd {data}\n{FAIL_A_COMMIT}"])
+                else:
+                    write_metadata_until_it_fails(scene.service.root / "data")
             assert os.statvfs(scene.service.root / "data").f_flag & os.ST_RDONLY
             scene.wait_until_full()
             if crashes:

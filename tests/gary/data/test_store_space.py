@@ -28,7 +28,7 @@ from gary.data.snapshots import IMAGE_BYTES_MIN, WriteCheck
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes, sector_bytes
 from tests.benchmarks.measuring import wait_until
-from tests.engines.disks import fill, write_metadata_until_it_fails
+from tests.engines.disks import FAIL_A_COMMIT, fill, write_metadata_until_it_fails
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import described, shell, small_disk
 from tests.gary.data.stores import STORE, StoreHost, store_host
@@ -127,31 +127,21 @@ async def test_a_chunk_for_which_the_host_has_no_room_gives_no_space_left(tmp_pa
         shell(data, "fallocate -l 2G large")
 
 
-def fail_in_a_tree_of_files(host: StoreHost, filler: Path) -> None:
-    fill(filler)
-    write_metadata_until_it_fails(host.directory.live / DATA)
-
-
-def fail_in_a_commit(host: StoreHost, filler: Path) -> None:
-    """Refuse all writes of a commit, as if they went beyond the reserved part. That makes subvolumes unreadable."""
-    disk = host.directory.disk
-    fill(filler)
-    shell(host.directory.live / DATA, "fallocate -l 400M large")
-    shell(disk.directory, f"mount -o remount,noflushoncommit {disk.root}")  # Its flush could fail before the commit.
-    (host.directory.live / DATA / "unsynced").mkdir()
-    shell(disk.directory, f"chattr +i {IMAGE}; ! btrfs filesystem sync {disk.root}; chattr -i {IMAGE}")
+def fail_a_commit(data: Path) -> None:
+    shell(data, FAIL_A_COMMIT)
     with pytest.raises(OSError, match="Input/output error"):
-        btrfs.subvolume(host.directory.live)
+        btrfs.subvolume(data.parent)
 
 
 @pytest.mark.every_case
-@pytest.mark.parametrize("fail", [fail_in_a_tree_of_files, fail_in_a_commit])
+@pytest.mark.parametrize("fail", [write_metadata_until_it_fails, fail_a_commit])
 async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with_its_writes(tmp_path, fail) -> None:
     async with host_with_disk(tmp_path, 4000) as (host, disk):
         data = await host.create_live()
         await host.take("1")
         shell(data, "echo synced > last; sync last")
-        fail(host, disk / "filler")
+        fill(disk / "filler")
+        fail(data)
         assert host.directory.disk.is_read_only
         message = f"the disk that holds {host.directory.disk.directory} is full; free up space"
         for _ in range(2):
