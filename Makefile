@@ -28,7 +28,7 @@ BOOTED_WORKERS := 2
 DEFAULT_INSTALL := tests/installing/test_default_install.py
 # The tests of one file share their hosts.
 BOOTED = $(BOOTED_TESTS) --numprocesses $(BOOTED_WORKERS) --dist loadfile $(ARGS)
-SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker newest-compose pythons lowest)
+SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package arm64 kernels classic old-docker newest-compose pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 PARTS := $(SOAK)
@@ -155,6 +155,7 @@ SOAK_PROGRAMS := tests/programs
 SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,claim_commands compose_parity networks networks_in_trouble proxies ssh)
 SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
 SOAK_KERNELS := tests/gary/data tests/gary/network
+SOAK_ARM64 := tests/installing/test_arm64.py
 SOAK_PYTHONS := tests/installing/test_pythons.py
 SOAK_LOWEST := tests/installing/test_lowest_versions.py
 SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_PROGRAMS) \
@@ -208,8 +209,12 @@ soak-networks: ## Private networks, proxies and ssh on real engines
 soak-upgrades: ## Upgrades from every release, and downgrades
 	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
 
-soak-package: ## The tests of `make booted` on Debian 13, replacing hosts under HTTPS, Debian sid and arm64
-	$(PYTEST) -m "booted and soak" $(BOOTED)
+soak-package: ## The tests of `make booted` on Debian 13, replacing hosts under HTTPS, and Debian sid
+	$(PYTEST) -m "booted and soak" $(BOOTED) --ignore=$(SOAK_ARM64)
+
+# The emulated agents time out on a busy machine.
+soak-arm64: ## The package's build and demo for arm64, under QEMU
+	$(PYTEST) -m soak $(SOAK_ARM64) $(ARGS)
 
 # Each guest needs two cores, or its agents time out.
 soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw
