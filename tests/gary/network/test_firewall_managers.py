@@ -87,7 +87,9 @@ def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> Non
         site.shell(f"{direct} --add-chain ipv4 filter DOCKER-USER")
         site.shell(f"{direct} --add-rule ipv4 filter DOCKER-USER 0 {rule}")
         site.shell("firewall-cmd --reload")
-        seconds_until(lambda: site.answers(8080, timeout_s=0.2))
+        # Docker restores its jump to DOCKER-USER a moment after the reload.
+        assert seconds_until(lambda: site.answers(8080, timeout_s=0.2) and site.is_blocked(8081)) < OUTAGE_MAX_S
+        assert site.answers(8080)
         assert site.is_blocked(8081)
 
 
