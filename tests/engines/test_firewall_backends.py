@@ -54,6 +54,11 @@ table ip docker-bridges {{
 """
 
 
+def table_of_the_guide() -> str:
+    (table,) = re.findall(r"```text\n(table inet published_ports .*?)```", GUIDE.read_text(), re.DOTALL)
+    return table
+
+
 def load_table_of_docker_29(inside: Inside) -> None:
     places = {"bridge": bridge_of(inside.host), "container": inside.address, "subnet": inside.range}
     inside.host.machine.run(["nft", "-f", "-"], stdin=_DOCKER_29.format(**places, published=HOST_PORT, port=PORT))
@@ -93,7 +98,7 @@ def test_networks_work_and_the_table_in_the_guide_restricts_all_published_ports(
             reaches(hosts, asker, "mirror", asker.address)
         hosts.eventually(lambda: open_ports(first, second) == 4, REPAIR_S, "all ports are open")
 
-        (table,) = re.findall(r"```text\n(table inet published_ports .*?)```", GUIDE.read_text(), re.DOTALL)
+        table = table_of_the_guide()
         second.machine.run(["nft", "-f", "-"], stdin=table)
         assert open_ports(first, second) == 0
         reaches(hosts, client, "web", "hello")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from gary.network.testing import SHOP, network, part
 from tests.engines.engines import Engine
 from tests.engines.namespaces import workspace
 from tests.engines.requirement import require_programs
+from tests.engines.test_firewall_backends import table_of_the_guide
 from tests.gary.network.hosts import hosts
 from tests.gary.network.published import FAR, NEAR, WEB, Site, run_container, seconds_until
 from tests.gary.network.test_linux import create_network
@@ -67,10 +69,10 @@ def recovers_from(site: Site, command: str) -> None:
         site.far.connect(NEAR).close()
 
 
-@pytest.mark.parametrize("backend", ["nftables", "iptables"])
-def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> None:
+def firewalld(backend: str) -> str:
+    """Return a shell script that starts firewalld with the tunnel's port open."""
     require_programs("firewalld", "dbus-daemon")
-    start = f"""{private("/etc/firewalld")}
+    return f"""{private("/etc/firewalld")}
         sed -i s/^FirewallBackend=.*/FirewallBackend={backend}/ /etc/firewalld/firewalld.conf
         mkdir /run/dbus
         dbus-daemon --system --fork >/dev/null 2>&1
@@ -80,7 +82,11 @@ def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> Non
             'rule family=ipv4 source address=10.77.0.0/24 port port=51820 protocol=udp accept'
         firewall-cmd --reload
     """
-    with site_under(start) as site:
+
+
+@pytest.mark.parametrize("backend", ["nftables", "iptables"])
+def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> None:
+    with site_under(firewalld(backend)) as site:
         for command in ("firewall-cmd --reload", "firewall-cmd --complete-reload"):
             recovers_from(site, command)
         direct, rule = "firewall-cmd --permanent --direct", "-i eth0 -p tcp -m conntrack --ctorigdstport 8081 -j DROP"
@@ -91,6 +97,18 @@ def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> Non
         assert seconds_until(lambda: site.answers(8080, timeout_s=0.2) and site.is_blocked(8081)) < OUTAGE_MAX_S
         assert site.answers(8080)
         assert site.is_blocked(8081)
+
+
+@pytest.mark.parametrize("backend", ["nftables", "iptables"])
+def test_the_table_in_the_guide_keeps_a_port_closed_while_firewalld_reloads(backend: str) -> None:
+    with site_under(firewalld(backend)) as site, ThreadPoolExecutor(1) as pool:
+        site.entry.machine.run(["nft", "-f", "-"], stdin=table_of_the_guide())
+        reloads = pool.submit(site.shell, "for _ in 1 2 3; do firewall-cmd --reload; sleep 1; done")
+        while not reloads.done():
+            assert not site.answers(8080, timeout_s=0.01)
+        reloads.result()
+        site.shell("nft delete table inet published_ports")
+        assert seconds_until(lambda: site.answers(8080, timeout_s=0.2)) < OUTAGE_MAX_S
 
 
 def test_ufw_reloads_and_decides_by_the_container_port_through_docker_user() -> None:
