@@ -7,7 +7,7 @@ import pytest
 from gary.core.networks.lost_peers import GAP_S, OUTAGE_S
 from gary.network.base import Standing
 from gary.spec import Spec
-from tests.simulations.floating import Site
+from tests.simulations.floating import Site, service
 from tests.simulations.test_network_gaps_for_traffic import DATABASE, shop, web_and_client
 from tests.simulations.test_network_operation import network_of
 from tests.simulations.traffic import EDGE, Running, traffic_of
@@ -93,3 +93,18 @@ def test_the_clients_of_a_holder_that_reboots_are_reset_whichever_node_holds_the
     site.cluster.start(holder)
     successor = site.until_served(15.0)
     site.wait(lambda: (successor.name, b"a client") in lan.probed, 2.0)
+
+
+def test_a_node_that_joins_the_application_to_replace_a_dead_holder_resets_its_clients() -> None:
+    site = Site()
+    holder, cluster, lan = site.deploy(service(replicas=1)), site.cluster, site.cluster.lan
+    for host in site.others(holder):
+        host.engine.go_down()
+    cluster.start(new := cluster.add())
+    cluster.join(new, holder)
+    lan.clients[holder.name] = b"a client"
+    cluster.run(10.0)
+    assert not new.agent.deployments
+    cluster.kill(holder)
+    assert site.until_served(30.0, but=holder) is new
+    site.wait(lambda: (new.name, b"a client") in lan.probed, 2.0)

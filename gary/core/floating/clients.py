@@ -26,8 +26,6 @@ KEPT_S: Final = 600.0
 @dataclass(slots=True)
 class _Report:
     message: AddressClients
-    known_in: int
-    """The last boot epoch of its sender in which that had the list."""
     probed_since: float = math.inf
 
 
@@ -41,6 +39,10 @@ class Clients:
         self._reports: dict[NodeId, _Report] = {}
         self._told: dict[tuple[NodeId, int], bytes] = {}
         """The list that each live member has got, by its node and boot epoch."""
+        self._newest: tuple[NodeId, AddressClients] | None = None
+        """The last list that has arrived, and its sender. None once this node has listed the connections itself."""
+        self._forwarded_to: tuple[NodeId, int] | None = None
+        """The holder that this node has sent that list to, and its boot epoch."""
         self._due_at = -math.inf
 
     @property
@@ -56,6 +58,7 @@ class Clients:
         for node, _ in behind:
             here.outbox.send(node, AddressClients(self._id, self._address, here.boot_epoch, clients))
         self._told = dict.fromkeys(members, clients) if clients else {}
+        self._newest = None
         self._due_at = here.clock.now + max(listing_s / CPU_SHARE, len(clients) * len(behind) / BYTES_PER_S)
 
     def released(self, clients: bytes) -> None:
@@ -64,17 +67,22 @@ class Clients:
         self.received(self._node.node, AddressClients(self._id, self._address, self._node.boot_epoch, clients))
 
     def received(self, sender: NodeId, message: AddressClients) -> None:
-        self._reports[sender] = _Report(message, message.boot_epoch)
+        self._reports[sender] = _Report(message)
+        self._newest, self._forwarded_to = (sender, message), None
 
-    def return_to(self, holder: NodeId) -> None:
-        """Send ``holder`` its own list from before its last start. It may have rebooted before the address moved.
+    def forward_to(self, holder: NodeId) -> None:
+        """Send ``holder`` the last list once its sender is down or has restarted.
 
-        This node keeps the list, because it may get the address before ``holder`` can serve again.
+        The holder lacks the list if it has restarted, or has only just become a member. This node keeps the list,
+        because it may get the address before ``holder`` can serve.
         """
-        here, report = self._node, self._reports.get(holder)
-        if report is not None and report.known_in < (epoch := here.cluster.alive.get(holder) or 0):
-            report.known_in = epoch
-            here.outbox.send(holder, AddressClients(self._id, self._address, here.boot_epoch, report.message.clients))
+        here, alive = self._node, self._node.cluster.alive
+        if self._newest is None or holder == here.node:
+            return
+        (sender, message), target = self._newest, (holder, alive.get(holder) or 0)
+        if message.clients and alive.get(sender) != message.boot_epoch and target != self._forwarded_to:
+            self._forwarded_to = target
+            here.outbox.send(holder, AddressClients(self._id, self._address, here.boot_epoch, message.clients))
 
     def to_probe(self, *, is_announcing: bool) -> tuple[bytes, ...]:
         """Return the lists of the former holders that this node, which holds the address, should probe now."""

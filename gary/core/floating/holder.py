@@ -123,7 +123,7 @@ class Holder:
             return
         state, view = deployment.state, deployment.view()
         if holder := live_holder(state, view, self._address):
-            self.clients.return_to(holder.node)
+            self.clients.forward_to(holder.node)
         if majority_margin(state, view) < 0:
             self._majority_since = None
         elif self._majority_since is None:
