@@ -148,3 +148,20 @@ def test_a_host_that_was_replaced_by_a_join_is_not_reported_again() -> None:
     assert "all 2 other nodes are alive" in str(cluster.answer(first, "doctor"))
     cluster.kill(host)
     assert phone.during(QUIET_S) == ["n1 is down"]
+
+
+def test_a_node_that_is_alone_says_that_it_may_have_missed_a_deploy() -> None:
+    cluster = cluster_of(2, 1)
+    alone, home = cluster.hosts
+
+    def hint() -> str:
+        return error_in(cluster.command(alone, "status", {"app": "shop"}).error).hint
+
+    assert "reaches no other node" not in hint()
+    cluster.kill(alone)
+    cluster.run(20.0)
+    shop_on(cluster, home)
+    cluster.kill(home)
+    cluster.start(alone)
+    cluster.run(10.0)
+    assert "reaches no other node" in hint()

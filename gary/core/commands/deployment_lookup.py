@@ -98,7 +98,7 @@ def _elsewhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError:
     alive = [node for node in others if node in here.cluster.alive]
     lost = [] if alive else here.losses.lost().get(id, [])
     if not lost and (not others or (not alive and here.tombstones.instances(id))):
-        return no_such_deployment(app)
+        return no_such_deployment(app, is_alone=here.cluster.is_isolated and bool(here.cluster.away()))
     if not alive:
         names = ", ".join(here.cluster.display_name(node) for node in sorted({*others, *lost}))
         message = f"{_named(app)} is stored only on unreachable nodes: {names}"
@@ -161,9 +161,12 @@ def _progress(removal: Removal) -> list[Json]:
     return [{"service": service, "waits_for": removal.awaited(service)} for service in services]
 
 
-def no_such_deployment(app: str) -> CommandError:
+def no_such_deployment(app: str, *, is_alone: bool = False) -> CommandError:
     called = "" if app.startswith(PSEUDONYM_MARK) else f" {app!r}"
-    return CommandError(ErrorCode.NOT_FOUND, f"no such deployment{called}", "'gary ps' lists the deployments")
+    hint = "'gary ps' lists the deployments"
+    if is_alone:
+        hint = "this node reaches no other node, so it may not know of a newer deployment; run 'gary doctor'"
+    return CommandError(ErrorCode.NOT_FOUND, f"no such deployment{called}", hint)
 
 
 def _named(app: str) -> str:
