@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.io.snapshot_requests import ReserveSpace, StartFromSnapshot, TakeSnapshot
 from gary.core.replication.group import Group
 from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
@@ -197,6 +198,42 @@ def test_a_holder_that_could_not_unmount_its_store_recovers_when_another_group_h
     world.stores.failing.clear()
     assert world.cluster.run_until(lambda: "target is busy" in group(holder).local.store.errors.values(), 30.0)
     assert world.cluster.run_until(lambda: not group(holder).local.store.errors, 90.0)
+
+
+def status_at(world: World, host: Host):
+    return world.cluster.answer(host, "status", {"app": "shop"})
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("kind", [TakeSnapshot, StartFromSnapshot, ReserveSpace])
+def test_a_failure_that_nothing_retries_is_not_reported_for_ever(kind: type) -> None:
+    world = World()
+    group(world.others[0]).local.store.record_failure(kind, "the disk is full")
+    for wait_s, expected in ((5.0, {"", "the disk is full"}), (45.0, {""})):
+        world.cluster.run(wait_s)
+        assert {copy["problem"] for copy in status_at(world, world.home)["replication"][0]["copies"]} == expected
+
+
+def test_status_does_not_list_a_replica_that_a_full_home_has_handed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    monkeypatch.setattr(snapshot_stores, "_is_full", lambda host: False)  # The image is preallocated.
+    world.home.storage.failing = "no space left on the disk"
+    group(world.home).local.here.conditions.report(HostFault.DATA_UNWRITABLE, "it is full", "test")
+    new = world.until_served(50.0, but=world.home)
+    world.cluster.run(10.0)
+    assert [slot["node_name"] for slot in status_at(world, new)["slots"]] == [new.name]
+
+
+def test_a_home_that_has_restarted_on_a_full_disk_does_not_advise_a_promotion() -> None:
+    world = World()
+    world.home.storage.failing = "no space left on the disk"
+    world.cluster.restart(world.home)
+    world.until_served(60.0, but=world.home)
+    status = status_at(world, world.home)
+    waiting = status["replication"][0]["waiting"]
+    assert (waiting["needs_operator"], waiting["needs_force"], waiting["is_in_doubt"]) == (False, False, True)
+    assert "promote" not in str(status)
+    assert status["slots"][0]["reason"].count("cannot write to disk") == 1
 
 
 def test_an_operator_can_promote_a_copy_while_the_disk_of_the_home_fails() -> None:

@@ -30,7 +30,6 @@ from gary.core.failover.protocol import (
 )
 from gary.core.failover.records import Intent, Kind, Report, Snapshot, Stage, decode_report, repeat_report
 from gary.core.io.snapshot_requests import (
-    CloseStore,
     DeleteSnapshots,
     OpenStore,
     PullSnapshot,
@@ -169,8 +168,6 @@ class Group:
         size_bytes = 0 if local.spec is None else local.spec.settings.size_bytes
         if (local.store.contents is None or local.store.size_bytes != size_bytes) and self._needs_store():
             local.store.open(local.saved.store, size_bytes, lambda: local.save(replace(local.saved, has_store=True)))
-        elif local.store.contents is None:
-            local.store.forget_failure(OpenStore)  # Nothing retries it, so it would outlast a repair.
         local.note_name()
         local.note_owned()
         local.starts.observe()
@@ -194,6 +191,7 @@ class Group:
             self.home.check_store()
         self.late_copies.advance()
         self.job_results.advance()
+        local.store.forget_unretried_failures()
         local.note_advanced(is_steady=not must_step_down and self._is_steady())
 
     def _is_steady(self) -> bool:
@@ -230,8 +228,6 @@ class Group:
             sharing = (each.local for each in self._all_groups() if each.local.deployment is local.deployment)
             if all(each.voter.live is None or each.has_stopped() for each in sharing):
                 local.writes.remount()
-        else:
-            local.store.forget_failure(CloseStore)  # Another group in the same image may have remounted it.
 
     def _is_promised(self) -> bool:
         local, spec = self.local, self.local.spec
@@ -303,8 +299,6 @@ class Group:
 
     def _delete(self, snapshots: list[Snapshot]) -> None:
         local, names = self.local, tuple(snapshot.name for snapshot in snapshots)
-        if not names:
-            local.store.forget_failure(DeleteSnapshots)  # Nothing retries it, so it would outlast a repair.
         is_due = names and (names != self._thinned[0] or local.is_due(self._thinned[1] + THIN_AGAIN_S))
         if is_due and local.store.is_ready_for(DeleteSnapshots):
             self._thinned = names, local.now

@@ -246,6 +246,8 @@ class GroupJson:
             return "taking_over", f"{name} is about to renew its lease"
         if home is None and survey.may_home_serve and (code not in _NO_PROMOTION or record.home in self._alive):
             return "may_be_serving", f"{name} has not answered in time, and may still be serving"
+        if code not in _NO_PROMOTION and self._node.write_queue.failure and self._node.cluster.is_isolated:
+            return "may_be_serving", "this node cannot write to its disk and reaches no other node, so ask another one"
         return code, reason
 
     def _obstacle(self, survey: Survey) -> tuple[str, str]:

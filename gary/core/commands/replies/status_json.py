@@ -351,6 +351,7 @@ def status(
         if promise.node in view.alive
         and promise.state is not PromiseState.WITHDRAWN
         and (promise.slot not in situation or situation[promise.slot].holder != promise)
+        and not _has_stopped_unrecorded(state, view, promise, reports)
     ]
     return {
         "name": state.name,
@@ -534,6 +535,12 @@ def _reported_container(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]
     return dict((running or entries or [{}])[0])
 
 
+def _has_stopped_unrecorded(state: State, view: ClusterView, promise: Promise, reports: Mapping[NodeId, Json]) -> bool:
+    """Whether a node that cannot write has stopped a surplus replica, which its promise still calls healthy."""
+    is_running = _reported_container(promise.slot, promise.node, reports).get("state") == ContainerState.RUNNING.value
+    return not is_running and is_left_over(state, view, promise)
+
+
 def _slot_row(
     state: State, slot: Slot, assignment: SlotAssignment, names: Naming, reports: Mapping[NodeId, Json]
 ) -> Json:
@@ -581,7 +588,8 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     reason = node_report.get("restoring", {}).get(promise.slot) or reason
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
-    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_node_errors(state, promise, node_report))
+    errors = (error for error in _node_errors(state, promise, node_report) if error not in reason)
+    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *errors)
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),

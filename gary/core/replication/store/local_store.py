@@ -21,6 +21,8 @@ from gossip.backoff import Backoff
 RETRY_S = 5.0
 RETRY_S_MAX = 15.0
 """Short enough that a repaired host is in use again within half a minute."""
+UNRETRIED_S = 30.0
+"""A failure is forgotten when its retry has been possible for this long, and no step has wanted it."""
 NOTICE_S = 1.0
 """How soon a ``WatchStore`` answers after a write."""
 T = TypeVar("T")
@@ -162,10 +164,12 @@ class LocalStore:
         self.running = None
 
     def is_ready_for(self, kind: type) -> bool:
-        retry_at, _ = self._retries.get(kind, (0.0, 0.0))
+        retry_at, pause_s = self._retries.get(kind, (0.0, 0.0))
         if self._node.clock.now < retry_at:
             self._wake(retry_at)
             return False
+        if kind in self.errors:
+            self._retries[kind] = self._node.clock.now, pause_s  # It is still wanted, even if the store is busy.
         self.wake_when_free()
         return not self.is_busy
 
@@ -242,6 +246,12 @@ class LocalStore:
     def forget_failure(self, kind: type) -> None:
         self.errors.pop(kind, None)
         self._retries.pop(kind, None)
+
+    def forget_unretried_failures(self) -> None:
+        """Forget the failures of requests that are no longer needed. Only a success would end them otherwise."""
+        for kind in list(self.errors):
+            if kind is not self.running and self._node.clock.now >= self._retries[kind][0] + UNRETRIED_S:
+                self.forget_failure(kind)
 
     def update(self, contents: StoreContents | None) -> None:
         self.may_have_imported = False
