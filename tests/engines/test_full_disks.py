@@ -7,6 +7,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 
@@ -121,6 +122,23 @@ def test_a_home_that_stays_full_hands_over_every_write(scene: Scene, is_filled_b
         (new,) = scene.hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
         files = new.docker("exec", new.running()[0].id, "find", "/data", "-size", "4096k").split()
         assert len(files) >= scene.service.synced()
+
+
+def test_status_stays_true_while_a_full_home_hands_over_restarts_and_gets_space(scene: Scene) -> None:
+    hosts, home = scene.hosts, scene.home
+    others = [host for host in hosts.hosts if host is not home]
+    with full_disk(home):
+        (new,) = hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
+        status = partial(new.agent.ask, "/v1/deployments/shop")
+        hosts.eventually(lambda: [s["node_name"] for s in status()["slots"]] == [new.name], 10, "one replica is listed")
+        home.agent.kill()
+        home.agent.start()
+        hosts.always(lambda: "promote" not in str(home.agent.run("status", "shop")), 2 * LEASE_S, "no bad advice")
+    hosts.eventually(
+        lambda: [(c["is_reachable"], c["problem"]) for c in status()["replication"][0]["copies"]] == [(True, "")] * 2,
+        TIMEOUT_S,
+        "the former home has a copy and no problem",
+    )
 
 
 @pytest.mark.parametrize(("in_commit", "crashes"), [(False, False), (False, True), (True, False)])
