@@ -25,6 +25,8 @@ from gary.network.base import (
 )
 from gary.network.devices import port
 from gary.network.testing import BLOG, SHOP, container, network, part
+from gary.runtime.base import Attachment
+from gary.runtime.docker_networks import add_fallback_dns
 from tests.engines.engines import IMAGE, Engine, image_archive
 from tests.engines.namespaces import address, run, workspace
 from tests.gary.network.hosts import PATIENCE_S, Agent, Container, Host, hosts
@@ -522,6 +524,11 @@ def start_container(engine: Engine, wanted: PrivateNetwork, line: str, address: 
         "HostConfig": {"NetworkMode": name, "Dns": [router_of(wanted.subnets[0])], "DnsSearch": [SEARCH_DOMAIN]},
         "NetworkingConfig": {"EndpointsConfig": {name: {"IPAMConfig": {"IPv4Address": address}}}},
     }
+    major, minor = map(int, engine.ask("GET", "/version")["ApiVersion"].split("."))
+    attachment = Attachment(
+        wanted.id, wanted.addresses, wanted.subnets[0], address, SEARCH_DOMAIN, 1420, wanted.is_internal
+    )
+    add_fallback_dns(request, [attachment], (major, minor))
     id: str = engine.ask("POST", "/containers/create", request)["Id"]
     engine.ask("POST", f"/containers/{id}/start")
     return id
