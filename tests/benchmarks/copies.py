@@ -140,6 +140,8 @@ def measure(database: Database, load: Load, for_s: float) -> Iterator[str]:
         home.cut()
         cut_at = time.time()
     home.cut_power()
+    database.query("CREATE TABLE committed (); DROP TABLE committed")
+    yield f"PostgreSQL commits again {time.time() - cut_at:.1f} s after the power cut"
     last_at = float(database.query("SELECT extract(epoch FROM max(mtime)::timestamptz) FROM pgbench_history"))
     _, *balances = database.query(BALANCES).split("|")
     assert len(set(balances)) == 1, balances
