@@ -77,9 +77,9 @@ class Database:
 
     def command(self, program: str, *arguments: str, timeout_ms: int = 2000) -> list[str]:
         servers = ",".join(address(host.number) for host in self.servers if host.is_on)
-        url = (
-            f"postgresql://nobody@{servers}/postgres?connect_timeout=2&tcp_user_timeout={timeout_ms}&keepalives_idle=1"
-        )
+        # A client that awaits an answer checks its timeout only at each keepalive, by default every 75 s.
+        timeouts = f"connect_timeout=2&tcp_user_timeout={timeout_ms}&keepalives_idle=1&keepalives_interval=1"
+        url = f"postgresql://nobody@{servers}/postgres?{timeouts}"
         return self.client.machine.entering([str(Path(postgresql()[0]).with_name(program)), *arguments, url])
 
     def run(self, program: str, *arguments: str) -> str:
