@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from gary import operations as ops
@@ -24,9 +25,15 @@ from gary.spec import Spec, to_json
 from gary.spec.limits import SIZE_BYTES_MAX
 
 _STANDARD_INPUT = Path("-")
+_DISABLE_ENV_FILE = "COMPOSE_DISABLE_ENV_FILE"
+_BOOLEANS = {
+    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
+}
+"""The words that Compose accepts in ``COMPOSE_DISABLE_ENV_FILE``."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ComposeSelection:
     """The command-line arguments that select an application: Compose files, env files, profiles and name."""
 
@@ -36,6 +43,26 @@ class ComposeSelection:
     name: str | None
     service: str = ""
     """A service whose profiles are active too."""
+
+    @property
+    def named_env_files(self) -> Sequence[Path]:
+        """The files that replace ``.env``. As in Compose, ``COMPOSE_ENV_FILES`` counts only in the environment."""
+        return self.env_files or [Path(name) for name in os.environ.get("COMPOSE_ENV_FILES", "").split(",") if name]
+
+    @cached_property
+    def lookup(self) -> Lookup:
+        """The variables that select the Compose files. An env file may be a pipe, so it is read only once."""
+        files = default_env_files(Path()) if self.reads_dotenv and not self.files else self.named_env_files
+        return variables(os.environ.get, files, Problems())
+
+    @property
+    def reads_dotenv(self) -> bool:
+        """Whether Compose would read the ``.env`` files. Raises ``BadInput``."""
+        if self.named_env_files:
+            return False
+        if (is_disabled := _BOOLEANS.get(os.environ.get(_DISABLE_ENV_FILE, "0"))) is None:
+            raise BadInput(f"invalid {_DISABLE_ENV_FILE}: expected true or false")
+        return not is_disabled
 
     def deploy_command(self, flags: Mapping[str, object]) -> str:
         """Return the shell command that deploys the same application again, with the additional ``flags``."""
@@ -48,10 +75,15 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
     """Read the selected Compose files and return the application. Raises ``BadInput`` with all errors at once."""
     warnings: list[ComposeError] = []
     try:
-        files, lookup = _files(choice)
-        sources = [Source(None, _read_stdin()) if path == _STANDARD_INPUT else Source(path) for path in files]
+        sources = [Source(None, _read_stdin()) if path == _STANDARD_INPUT else Source(path) for path in _files(choice)]
         found = read(
-            sources, lookup, name=choice.name, profiles=choice.profiles, service=choice.service, warn=warnings.append
+            sources,
+            choice.lookup,
+            name=choice.name,
+            env_files=None if choice.reads_dotenv else (),
+            profiles=choice.profiles,
+            service=choice.service,
+            warn=warnings.append,
         )
     except ComposeErrors as invalid:
         # Show only warnings on the same line as an error, which may explain it. Others would bury the errors.
@@ -73,27 +105,22 @@ def _read_stdin() -> bytes:
 
 def has_default_file(choice: ComposeSelection) -> bool:
     """Whether this directory, a parent or ``COMPOSE_FILE`` has a Compose file."""
-    problems = Problems()
-    lookup = variables(variables(os.environ.get, choice.env_files, problems), default_env_files(Path()), problems)
-    return bool(default_files(Path(), lookup))
+    return bool(default_files(Path(), choice.lookup))
 
 
-def _files(choice: ComposeSelection) -> tuple[Sequence[Path], Lookup]:
+def _files(choice: ComposeSelection) -> Sequence[Path]:
     if choice.files.count(_STANDARD_INPUT) > 1:
         raise BadInput(
             "standard input can be read only once", hint="separate the Compose files in it with a '---' line"
         )
-    problems = Problems()
-    lookup = variables(os.environ.get, choice.env_files, problems)
     if choice.files:
-        return choice.files, lookup
-    lookup = variables(lookup, default_env_files(Path()), problems)
-    files = default_files(Path(), lookup)
+        return choice.files
+    files = default_files(Path(), choice.lookup)
     if not files:
         message = f"no Compose file found in this directory or its parents (looked for {', '.join(DEFAULT_FILES)})"
         raise BadInput(message, hint="specify the file: gary deploy FILE")
     print_stderr(f"reading {', '.join(map(str, files))}")
-    return files, lookup
+    return files
 
 
 def _named_by_variable(found: Application, agent: Client) -> Spec:

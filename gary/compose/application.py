@@ -95,7 +95,7 @@ def load(
     - ``warn``: called with each warning.
     """
     outside = os.environ if environment is None else environment
-    return read([Source(path, text)], outside.get, name=name, env_files=env_files, warn=warn).spec
+    return read([Source(path, text)], outside.get, name=name, env_files=env_files or None, warn=warn).spec
 
 
 def read(
@@ -103,21 +103,22 @@ def read(
     environment: Lookup,
     *,
     name: str | None = None,
-    env_files: Sequence[Path] = (),
+    env_files: Sequence[Path] | None = None,
     profiles: Sequence[str] = (),
     service: str = "",
     warn: Warn = lambda warning: None,
 ) -> Application:
     """Parse several Compose files like ``load``; later files override earlier ones.
 
-    ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``service`` are active too.
+    ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``service`` are active too. With empty
+    ``env_files``, not even ``.env`` is read.
     """
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
     assembly = Assembly(directory, problems, _warn_once(warn))
     assembly.redactor.add_public(" ".join((str(directory), *(source.shown for source in sources))))
     try:
-        given = variables(environment, env_files or default_env_files(directory), problems)
+        given = variables(environment, default_env_files(directory) if env_files is None else env_files, problems)
         own_name = _own_name(assembly.name(sources, given), directory, problems)
         top = Place(sources[0].shown, 0, 0, "", redactor=assembly.redactor)
         chosen = _name(name, given(_NAME_VARIABLE), own_name, top, problems)

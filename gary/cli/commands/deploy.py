@@ -99,7 +99,7 @@ def deploy(
         typer.Option(
             "--env-file",
             metavar="FILE",
-            help="File with variables for interpolation, which take precedence over .env; repeatable.",
+            help="File with variables for interpolation, which is read instead of .env; repeatable.",
         ),
     ] = None,
     timeout_s: Timeout = WAIT_TIMEOUT_S,

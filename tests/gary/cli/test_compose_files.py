@@ -61,6 +61,50 @@ def test_deploy_selects_the_same_files_and_profiles_as_compose(
         assert ours(*deployed(commands)) == theirs(config(Path.cwd(), *flags.split(), environment=variables))
 
 
+ENV_FILES = {
+    "compose.yaml": (
+        "include: [part/compose.yaml]\n"
+        "services: {web: {image: x, environment: {WHO: $WHO, PASSWORD: '${PASSWORD-}'}}, a: {image: x, profiles: [a]}}"
+    ),
+    "part/compose.yaml": "services: {part: {image: x, environment: {WHO: $WHO, PASSWORD: '${PASSWORD-}'}}}",
+    "part/.env": "WHO=part\nPASSWORD=part",
+    ".env": "WHO=production\nPASSWORD=production\nCOMPOSE_PROFILES=a\nCOMPOSE_PROJECT_NAME=production",
+    "staging": "WHO=staging",
+    "later": "WHO=later-$WHO\nCOMPOSE_PROJECT_NAME=later\nCOMPOSE_PROFILES=a",
+    "below/.env": "WHO=below\nCOMPOSE_ENV_FILES=../staging",
+}
+
+
+@pytest.mark.long
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("directory", "flags", "variables"),
+    [
+        (".", "--env-file staging", {}),
+        (".", "-f compose.yaml --env-file staging --env-file later", {}),
+        ("below", "--env-file ../staging", {}),
+        ("listed", "--env-file ../staging", {}),
+        (".", "", {"COMPOSE_ENV_FILES": "staging,later,"}),
+        (".", "--env-file staging", {"COMPOSE_ENV_FILES": "later", "COMPOSE_DISABLE_ENV_FILE": "1"}),
+        (".", "", {"COMPOSE_DISABLE_ENV_FILE": "1", "WHO": "shell"}),
+        ("below", "", {"COMPOSE_ENV_FILES": "", "COMPOSE_DISABLE_ENV_FILE": "false"}),
+    ],
+)
+def test_deploy_reads_the_same_env_files_as_compose(
+    agent: AgentDouble, commands: PreparedCommands, directory: str, flags: str, variables: dict[str, str]
+) -> None:
+    write(Path.cwd(), ENV_FILES)
+    test_deploy_selects_the_same_files_and_profiles_as_compose(agent, commands, directory, flags, variables)
+
+
+def test_an_unclear_value_of_compose_disable_env_file_deploys_nothing(
+    agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COMPOSE_DISABLE_ENV_FILE", "yes")
+    result = gary(agent, "deploy", "-d")
+    assert (result.exit_code, "expected true or false" in result.stderr, commands.asked) == (2, True, [])
+
+
 def test_standard_input_overrides_a_file_and_can_be_given_only_once(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
