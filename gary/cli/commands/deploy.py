@@ -130,6 +130,10 @@ def deploy(
             ),
         ),
     ] = None,
+    new_data: Annotated[
+        bool,
+        typer.Option("--new-data", help="Create volumes and directories even if a host that is down may have them."),
+    ] = False,
     no_way_back: Annotated[
         bool,
         typer.Option(
@@ -179,7 +183,8 @@ def deploy(
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
     # These are sent only if set, because older agents reject them.
-    body |= {field: True for field, is_set in (("no_way_back", no_way_back), ("take_over", take_over)) if is_set}
+    switches = {"no_way_back": no_way_back, "take_over": take_over, "new_data": new_data}
+    body |= {field: True for field, is_set in switches.items() if is_set}
     body |= {"use_data": use_data} if use_data else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     warned: list[str] = []
