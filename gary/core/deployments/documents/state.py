@@ -90,6 +90,7 @@ class Promise:
     ``has_anonymous_data``: the slot has been healthy here with anonymous volumes. ``is_reserved``: because of such
     volumes, the slot waits for this node if it goes down. ``exposed``: the container's ports, if a proxy may need
     them. ``is_stopped``: the slot was stopped or scaled down, and its anonymous volumes are on this node.
+    ``is_unwritten``: the node has seen that the service writes no files to them (see ``anonymous_volumes``).
     """
 
     node: NodeId
@@ -107,6 +108,7 @@ class Promise:
     is_reserved: bool = False
     exposed: tuple[str, ...] = ()
     is_stopped: bool = False
+    is_unwritten: bool = False
 
     @property
     def reason_code(self) -> ReasonCode:
