@@ -26,5 +26,11 @@ def leaves_anonymous_data(service: Service) -> bool:
     return service.partition is Partition.HEAL and has_only_anonymous_data(service)
 
 
+def is_cache(service: Service) -> bool:
+    """Whether the file lets the service start on another host without what it has written."""
+    is_healing = service.mode is Mode.REPLICATED and service.partition is Partition.HEAL and service.replicate is None
+    return is_healing and not has_only_anonymous_data(service)
+
+
 def as_cache(service: Service) -> Service:
     return replace(service, service_labels=tuple(sorted(dict((*service.service_labels, LABEL)).items())))
