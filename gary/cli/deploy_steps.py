@@ -135,11 +135,12 @@ def wait_and_report(
     warn_about_networks(status)
     for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(line)
-    if "host_loss" in answer and "anonymous_data" in status:  # The plan cannot know an image that was not pulled yet.
-        from gary.core.client.image_volumes import anonymous_data_warnings
+    if "host_loss" in answer:  # The plan cannot know the volumes of an image that has not run yet.
+        from gary.core.client.image_volumes import anonymous_data_warning
 
-        for warning in anonymous_data_warnings(status["anonymous_data"], answer):
-            print_stderr(f"warning: {warning}")
+        planned = {row.get("service") for row in answer["host_loss"]}
+        for service in (each for each in status.get("bound_by_anonymous_volumes", ()) if each not in planned):
+            print_stderr(f"warning: {anonymous_data_warning(service)}")
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
     scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))

@@ -196,10 +196,6 @@ class Operator:
             *_, plan = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec, "dry_run": True})
             cargo.preview(plan)
         *_, answer = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec})
-        if "anonymous_data" in resolved:
-            from gary.core.client.image_volumes import anonymous_data_warnings
-
-            warnings += anonymous_data_warnings(resolved["anonymous_data"], answer)
         answer = _with_remarks(answer, warnings=[*resolved.get("warnings", ()), *warnings])
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {
