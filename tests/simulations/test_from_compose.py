@@ -100,11 +100,14 @@ def test_services_that_only_read_a_volume_start_on_the_only_host_that_has_it():
 
 
 @pytest.mark.long
-def test_a_volume_outranks_a_checkout_on_another_host():
+def test_a_volume_chooses_between_directories_but_never_leaves_the_only_one_behind():
     cluster = cluster_of(4, 1)
     cluster.hosts[1].files.own[RELATIVE.source] = "tree:old"
     cluster.hosts[3].projects.volumes = [SHOP_DATA]
-    answer = deploy(cluster, shop(replace(DB, mounts=(VOLUME, RELATIVE))))
+    spec = shop(replace(DB, mounts=(VOLUME, RELATIVE)))
+    assert f"has files on {cluster.hosts[1].name}, but db would run elsewhere" in refusal(cluster, spec)
+    cluster.hosts[3].files.own[RELATIVE.source] = "tree:new"
+    answer = deploy(cluster, spec)
     assert cluster.running() == {"db/1": [cluster.hosts[3].name]}
     assert f"./files has different contents on {cluster.hosts[1].name}" in " ".join(answer["warnings"])
 

@@ -68,8 +68,8 @@ def test_a_directory_is_uploaded_once_even_if_it_changes_in_any_checkout() -> No
 @pytest.mark.parametrize(
     ("content_hashes", "winner"),
     [
-        (("tree:1", EMPTY, "tree:rows", "tree:1"), 2),
-        (("tree:1", UNKNOWN), 1),
+        (("", EMPTY, "tree:rows", "tree:1"), 2),
+        (("", UNKNOWN), 1),
         (("tree:1", EMPTY, "", "tree:1"), 3),
         (("tree:1", EMPTY), 0),
     ],
@@ -101,16 +101,41 @@ def test_the_users_own_copy_does_not_attract_all_replicas_to_its_host() -> None:
 
 
 @pytest.mark.long
-def test_warnings_name_excluded_hosts_with_data_and_unreachable_hosts() -> None:
-    cluster = cluster_with_data("", "tree:rows")
-    _, excluded, down, _ = cluster.hosts
-    cluster.kill(down)
-    cluster.run(20.0)
-    spec = shop(
-        beside("tree:1"), constraints=(Constraint(attribute="node.hostname", equal=False, value=excluded.name),)
+@pytest.mark.parametrize(
+    ("content_hashes", "choice"),
+    [(("", "tree:rows", "tree:more"), 2), (("tree:1", "tree:old"), 0), (("tree:1", "tree:rows"), 1)],
+)
+def test_different_directories_on_two_hosts_are_refused_until_a_constraint_chooses_one(
+    content_hashes: tuple[str, ...], choice: int
+) -> None:
+    cluster = cluster_with_data(*content_hashes)
+    names = ", ".join(host.name for host, each in zip(cluster.hosts, content_hashes, strict=False) if each)
+    assert f"{names} have files at ./data" in str(cluster.deploy(cluster.hosts[0], shop(beside("tree:1"))).error)
+    assert not any(host.agent.deployments for host in cluster.live())
+    deploy(
+        cluster, shop(beside("tree:1"), constraints=(Constraint("node.hostname", True, cluster.hosts[choice].name),))
     )
-    warnings = "\n".join(deploy(cluster, spec)["warnings"])
-    assert f"./data has different contents on {excluded.name}" in warnings
+    assert home(cluster) is cluster.hosts[choice]
+    assert home(cluster).files.own == {DATA: content_hashes[choice]}
+
+
+@pytest.mark.long
+def test_a_service_does_not_start_elsewhere_while_only_an_excluded_host_has_its_directory() -> None:
+    cluster = cluster_with_data("", "tree:rows")
+    excluded = cluster.hosts[1]
+    spec = shop(beside("tree:1"), constraints=(Constraint("node.hostname", False, excluded.name),))
+    assert f"{DATA} has files on {excluded.name}" in str(cluster.deploy(cluster.hosts[0], spec).error)
+    excluded.files.own[f"{DATA}.old"] = excluded.files.own.pop(DATA)
+    deploy(cluster, spec)
+    assert home(cluster).files.own == {DATA: "tree:1"}
+
+
+@pytest.mark.long
+def test_a_warning_names_unreachable_hosts() -> None:
+    cluster = cluster_with_data()
+    cluster.kill(down := cluster.hosts[2])
+    cluster.run(20.0)
+    warnings = "\n".join(deploy(cluster, shop(beside("tree:1")))["warnings"])
     assert f"cannot check for existing data at ./data on {down.name} (unreachable)" in warnings
 
 
@@ -231,7 +256,7 @@ def test_a_file_that_is_edited_on_one_home_node_reaches_the_others() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(("mine", "is_warned"), [("tree:new", True), ("tree:old", False), ("", False)])
 def test_a_deploy_warns_if_the_local_contents_differ_from_those_on_the_chosen_host(mine: str, is_warned: bool) -> None:
-    answer = deploy(cluster_with_data(mine, "tree:old"), shop(beside(mine)))
+    answer = deploy(cluster_with_data("", "tree:old"), shop(beside(mine)))
     assert ("./data on n1 differs from your copy" in str(answer["warnings"])) is is_warned
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gary.core.commands.mounts.carry_over import (
@@ -137,7 +137,10 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     if fresh:
         coming = replace(state, specs={Generation("", 0, "0"): spec})
         _check_all_hosts_replied(spec, fresh, found, hosts)
-        plan.homes |= {} if hosts.have_homes else _choose_home_nodes(coming, fresh, found, hosts, plan.homes)
+        if not hosts.have_homes:
+            given, plan.homes = plan.homes, _choose_home_nodes(coming, fresh, found, hosts, plan.homes)
+            for path in sorted(fresh.keys() - found.former.keys() - set(plan.needless)):
+                _check_one_choice(coming, chosen[path], found, hosts, plan, plan.homes.keys() - given.keys())
         for path in sorted(fresh):
             _report_new_mount(coming, chosen[path], found, hosts, plan)
         if hosts.away:
@@ -319,6 +322,44 @@ def _capacity_after(services: Sequence[Service], room: AvailableResources) -> Av
             return None
         room = after(room, needed)
     return room
+
+
+def _check_one_choice(
+    state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan, ranked: Iterable[Slot]
+) -> None:
+    """Raise ``CommandError`` if a host has a directory that may be the service's data, and gets no replica.
+
+    That is allowed if the service gets another host's directory, and the file or its other data has chosen that host.
+    ``ranked``: the slots whose home only ``_data_rank`` has chosen.
+    """
+    assert state.spec is not None
+    names = {service_of(slot) for slot in state.current_replicas if state.has_data(slot)}
+    services = [state.services[name] for name in sorted(names) if _writes(state.services[name], mount.beside)]
+    imprints = found.imprints.get(mount.beside, {})
+    having = {node for node, imprint in imprints.items() if imprint not in ("", EMPTY) and not imprint.startswith(FILE)}
+    other = {node for node in having if _has_other_data(mount, imprints[node])}
+    if not (services and other) or any(each.name == mount.source for each in plan.locations):
+        return
+    path, users = shown_path(mount.beside), set(_nodes_writing(state, mount, plan.homes))
+    if having.isdisjoint(users):
+        cause = f"{mount.source} has files on {hosts.named(sorted(other))}, but {services[0].name} would run elsewhere"
+        hint = (
+            f"to use them as {path}, let it run there or copy them to its host; to start without them, rename that "
+            "directory"
+        )
+    else:
+        # On the host of the deploy, Compose would have used the user's own directory.
+        unused = (other | having & {hosts.client_node}) - users
+        rooms = (room for node, room in hosts.rooms.items() if node in unused)
+        rivals = [room.node for room in rooms if all(is_suitable(s, room, is_running_there=True) for s in services)]
+        if not rivals or {service.name for service in services}.isdisjoint(map(service_of, ranked)):
+            return
+        cause = f"{hosts.named([*rivals, *having & users])} have files at {path}, which may differ"
+        hint = (
+            f"choose one with the constraint 'node.hostname == HOST' in deploy.placement of {services[0].name}, which "
+            "you can remove after that deploy; or add ':ro' if the service only reads them"
+        )
+    raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {state.spec.name}: {cause}", hint)
 
 
 def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
