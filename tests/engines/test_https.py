@@ -126,7 +126,7 @@ def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_cer
         assert all(seen_as(client, ip, "shop.example.com", acme.root) == {client.ip} for ip in ips)
         assert remedies() == []
 
-        switch = agent.run("https", *(() if options else ("--address", address(152))))
+        switch = agent.run("https", "--yes", *(() if options else ("--address", address(152))))
         assert (switch.exit_code, "the proxy will stop serving at" in switch.talk) == (0, True), switch.talk
         ip = three[0].ip if options else address(152)
         hosts.eventually(lambda: certificate(client, ip, acme) == before, PATIENCE_S, "the other mode serves")

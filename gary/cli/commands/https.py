@@ -15,7 +15,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_document, print_json, print_stdout, print_warnings
+from gary.cli.terminal import confirm, is_interactive, print_document, print_json, print_stdout, print_warnings
 from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import split_address
 from gary.shell_commands import shell_command
@@ -66,10 +66,7 @@ def https(
         return
     agent = client(context)
     nodes = [row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive"]
-    if warning := _address_change(agent, address):
-        print_warnings([warning])
-        if not (dry_run or yes):
-            confirm("Continue?")
+    _confirm_address(agent, address, is_confirmed=dry_run or yes)
     context.meta[deploy.RETRY_ADVICE] = f"To retry, remove the cause and run: {_command(address)}"
     with tempfile.TemporaryDirectory() as directory:
         (file := Path(directory, "edge.yaml")).write_text(_compose_file(address, len(nodes)))
@@ -86,18 +83,24 @@ def _command(address: str | None) -> str:
     return shell_command("gary https {}", {"--address": address})
 
 
-def _address_change(agent: Client, address: str | None) -> str:
-    """Return a warning if the deployed proxy accepts its clients elsewhere than at ``address``."""
+def _confirm_address(agent: Client, address: str | None, *, is_confirmed: bool) -> None:
+    """Ask if the deployed proxy accepts its clients elsewhere than at ``address``. Raises ``CommandError``."""
     try:
         present = [row["address"] for row in agent.call(ops.STATUS, app="edge").get("addresses", ())]
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise
-        return ""
+        return
     if present == ([address] if address else []):
-        return ""
+        return
     closed = ", ".join(each for each in present if each != address) or "the hosts' own addresses"
-    return f"the proxy will stop serving at {closed}, so sites are down until their DNS records are changed"
+    effect = f"will stop serving at {closed}, so sites are down until their DNS records are changed"
+    if not (is_confirmed or is_interactive()):
+        hint = f"to keep its address, run: {_command(present[0] if present else None)}; to change it, add --yes"
+        raise CommandError(ErrorCode.REFUSED, f"cannot update the proxy without asking: it {effect}", hint)
+    print_warnings([f"the proxy {effect}"])
+    if not is_confirmed:
+        confirm("Continue?")
 
 
 def _compose_file(address: str | None, nodes: int = 1) -> str:
