@@ -48,9 +48,15 @@ _POOL_KEYS_WITHOUT_EFFECT: Final = {
 _OPTIONS: Final[Mapping[str, str]] = {
     "encrypted": "",
     "com.docker.network.bridge.name": "",
+    "com.docker.network.bridge.default_bridge": "",
+    "com.docker.network.bridge.gateway_mode_ipv6": "",
     "com.docker.network.driver.mtu": "",
+    "com.docker.network.enable_ipv6": "",
+    "com.docker.network.host_ipv6": "",
     "com.docker.network.driver.overlay.vxlanid_list": "",
     "com.docker.network.bridge.enable_icc": "true",
+    "com.docker.network.bridge.gateway_mode_ipv4": "nat",
+    "com.docker.network.bridge.inhibit_ipv4": "false",
     "com.docker.network.bridge.enable_ip_masquerade": "true",
     "com.docker.network.bridge.host_binding_ipv4": "0.0.0.0",
 }
@@ -58,7 +64,12 @@ _OPTIONS: Final[Mapping[str, str]] = {
 
 Other values restrict access, so ignoring them would be unsafe and they are errors.
 """
+_DOCKER_OPTION: Final = "com.docker.network."
+"""The prefix of the options that Docker's own drivers act on. They ignore any other."""
+_ISOLATION_HINT: Final = "Set internal: true to block traffic to the outside; containers can still reach their host"
 _OPTION_HINTS: Final = {
+    "com.docker.network.bridge.gateway_mode_ipv4": _ISOLATION_HINT,
+    "com.docker.network.bridge.inhibit_ipv4": _ISOLATION_HINT,
     "com.docker.network.bridge.enable_icc": "Put services that must not reach each other into separate networks",
     "com.docker.network.bridge.enable_ip_masquerade": "Set internal: true to block traffic to the outside",
     "com.docker.network.bridge.host_binding_ipv4": "Add the address to each published port: ADDRESS:8080:80",
@@ -184,7 +195,10 @@ def _check_driver(entries: Entries, problems: Problems, warn: WarnAt) -> None:
         return
     for name, value, place in pairs(entries["driver_opts"].value, problems):
         wanted = _OPTIONS.get(name)
-        if wanted is None:
+        if wanted is None and name.startswith(_DOCKER_OPTION):
+            reason = f"unsupported driver option {name[:64]!r}: Gary creates the network itself"
+            problems.add(place, reason, "Remove it only if the services do not depend on its effect")
+        elif wanted is None:
             warn(place, f"driver option {name[:64]!r} is ignored: Gary creates the network itself")
         elif wanted and value != wanted:
             problems.add(

@@ -279,6 +279,7 @@ class _Resolver:
     def _table(self, raw: _Raw, key: str, depth: int) -> Table:
         own: dict[str, Entry] = {}
         sources: list[Table] = []
+        merged_twice: dict[str, Place] = {}
         clears: set[str] = set()
         pairs: list[Any] = raw.value if isinstance(raw.value, list) else []
         for name_raw, value_raw in pairs:
@@ -289,15 +290,10 @@ class _Resolver:
             name = name_raw.value
             self.problems.count(place, values=value_raw.tag == _RESET, characters=len(name))
             if name == "<<" and name_raw.plain:
-                if sources:
-                    self.warn(
-                        place,
-                        (
-                            "duplicate merge key <<, which Compose rejects; the first one wins. Use <<: [*first, "
-                            "*second]"
-                        ),
-                    )
-                sources += self._merged(value_raw, key, depth)
+                earlier = {each for source in sources for each in source.entries}
+                added = list(self._merged(value_raw, key, depth))
+                merged_twice |= {each: place for source in added for each in source.entries if each in earlier}
+                sources += added
                 continue
             if self.only and not key and name != self.only:
                 continue
@@ -310,6 +306,11 @@ class _Resolver:
                 clears.add(name)
             if value_raw.tag != _RESET:
                 own[name] = Entry(place, self.resolve(value_raw, path, depth + 1))
+        # Compose rejects a second merge key. The YAML libraries that accept one disagree about which of them wins.
+        for name, place in merged_twice.items():
+            if name not in own and name not in clears:
+                reason = f"two merge keys << both set {name[:64]!r}"
+                self.problems.add(place, reason, "Use one, in which the first wins: <<: [*first, *second]")
         merged: dict[str, Entry] = {}
         for source in sources:
             merged |= {name: entry for name, entry in source.entries.items() if name not in merged}

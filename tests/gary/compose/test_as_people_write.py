@@ -55,14 +55,27 @@ def test_a_network_option_without_effect_is_accepted_with_a_warning(written: str
     assert warning.line == 2
 
 
-def test_an_unsupported_option_that_would_keep_ports_private_is_an_error() -> None:
-    options = "{com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}"
-    assert errors_of(f"services: {{web: {{image: x}}}}\nnetworks: {{default: {{driver_opts: {options}}}}}")
+@pytest.mark.parametrize(
+    "option",
+    [
+        "bridge.host_binding_ipv4: 127.0.0.1",
+        "bridge.gateway_mode_ipv4: isolated",
+        "bridge.inhibit_ipv4: true",
+        "host_ipv4: 10.8.0.2",
+    ],
+)
+def test_an_unsupported_option_that_would_restrict_traffic_is_an_error(option: str) -> None:
+    options = f"{{com.docker.network.{option}}}"
+    (error,) = errors_of(f"services: {{web: {{image: x}}}}\nnetworks: {{default: {{driver_opts: {options}}}}}")
+    assert error.key.endswith(option.partition(":")[0])
 
 
-def test_of_two_merge_keys_the_first_wins_with_a_warning() -> None:
-    spec, (warning,) = with_warnings("services:\n web:\n  <<: {image: a}\n  <<: {image: b, user: b}")
-    assert (spec.services[0].image, spec.services[0].user, warning.line) == ("a", "b", 4)
+def test_two_merge_keys_are_an_error_only_if_their_order_matters() -> None:
+    text = "services:\n web:\n  <<: {image: a}\n  <<: {image: b, user: b}"
+    (error,) = errors_of(text)
+    assert (error.line, error.reason) == (4, "two merge keys << both set 'image'")
+    spec, warnings = with_warnings(f"{text}\n  image: c")
+    assert (spec.services[0].image, spec.services[0].user, len(warnings)) == ("c", "b", 0)
 
 
 @pytest.mark.parametrize(
