@@ -24,6 +24,7 @@ from gary.core.deployments.data.take_over_records import TakeOver, unfinished
 from gary.core.deployments.data.volume_locations import Home as Home
 from gary.core.deployments.data.volume_locations import Location, VolumeLocations
 from gary.core.deployments.data.volume_locations import Move as Move
+from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.external_secret_values import origins
 from gary.core.deployments.generations.generation_numbers import Numbering
 from gary.core.deployments.generations.history_records import HistoryRecord
@@ -254,6 +255,7 @@ class State:
     adoptions: frozenset[tuple[Slot, bool]] = frozenset()
     """Whether each slot of a take-over has got anonymous volumes from Docker Compose."""
     memory_records: tuple[MemoryRecord, ...] = ()
+    adjustments: tuple[Adjustment, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
