@@ -303,6 +303,7 @@ DEPLOY = Operation(
     *_CHANGE,
     Field("take_over", flag, False),
     Field("use_data", strings, None),
+    Field("new_data", flag, False),
     traits=_MAY_BE_NEW,
 )
 REMOVE = Operation("remove", {_ADMIN: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
@@ -368,6 +369,7 @@ RUN = Operation(
         Field("tty", flag, False),
         Field("stdin", flag, False),
         Field("detach", flag, False),
+        Field("new_data", flag, False),
         Field("spec", mapping, None),
         Field("node", text(64), None),
     ),
