@@ -5,6 +5,7 @@ The tests share the hosts. Each deploys its own application, and judges it by wh
 
 import contextlib
 import itertools
+import re
 import shutil
 import time
 from functools import partial
@@ -314,7 +315,9 @@ def test_an_upgrade_from_the_last_release_under_load_loses_no_request(cluster, s
         "ports": [{"target": 80, "published": 8080, "mode": "ingress"}],
         "deploy": {"replicas": 2},
     }
-    shop.deploy({"db": DATABASE | readme.FAILOVER, "web": web}, source=first)
+    notes = {"image": IMAGE, "command": ["sleep", "100000"], "stop_signal": "SIGKILL"}
+    notes["volumes"] = ["/usr/local/notes:/notes"]
+    shop.deploy({"db": DATABASE | readme.FAILOVER, "web": web, "notes": notes}, source=first)
     shop.wait_for_copies()
     assert "add --upgrade" in laptop.run(f"{readme.SETUP} --yes", exit_code=5)
 
@@ -322,7 +325,8 @@ def test_an_upgrade_from_the_last_release_under_load_loses_no_request(cluster, s
         pages = (web_page(address(host.number), 8080, b"shop\n") for host in hosts)
         clients = [stack.enter_context(asking(laptop.machine, "page", page)) for page in pages]
         shop.wait_for_commits()
-        print(laptop.run(f"{readme.SETUP} --upgrade --package {package} --yes"))
+        output = laptop.run(f"{readme.SETUP} --upgrade --package {package} --yes")
+        assert re.findall(r"^  (shop/.*)", output, re.MULTILINE) == ["shop/notes: /usr/local/notes"], output
         assert {node["version"] for node in laptop.gary("upgrade --finish")["nodes"]} == {__version__}
         assert shop.lost(f"upgrade from {releases()[-1]}") == []
     ids = [id for id, _, _ in shop.commits]

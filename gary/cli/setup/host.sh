@@ -183,6 +183,15 @@ stop_container() {
     docker kill --signal "$2" "$1" && timeout "$3.1" docker wait "$1" || docker kill "$1" || timeout 10 docker wait "$1"
 }
 
+list_the_mounts() {
+    if [ -S /run/docker.sock ]; then
+        containers=$(docker ps --quiet --filter label=gary.node)
+        # A container may have been removed meanwhile.
+        [ -z "$containers" ] || docker container inspect $containers \
+            --format '{"labels": {{json .Config.Labels}}, "mounts": {{json .Mounts}}}' || docker version >/dev/null
+    fi
+}
+
 # A committed image passes Gary's labels on to other containers, but those have other names.
 stop_the_containers() {
     if [ -S /run/docker.sock ]; then

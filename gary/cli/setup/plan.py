@@ -113,7 +113,7 @@ def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
 
 def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:
     is_member = host is founder or (host.agent is not None and host.agent.is_in_use)
-    upgrades = bool(host.version) and _numbers(host.version) < _numbers(__version__)
+    upgrades = bool(host.version) and version_numbers(host.version) < version_numbers(__version__)
     becomes_voter = host.name in wishes.voters and not host.only_votes
     planned = HostPlan(host, not host.version, upgrades, "" if is_member else founder.name, becomes_voter)
     if refusal := next(_refusals(planned, wishes), None):
@@ -123,13 +123,13 @@ def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:
 
 def _refusals(planned: HostPlan, wishes: Wishes) -> Iterator[tuple[str, str]]:
     host = planned.host
-    newest = max(host.version, host.package, key=_numbers)
-    if _numbers(newest) > _numbers(__version__):
+    newest = max(host.version, host.package, key=version_numbers)
+    if version_numbers(newest) > version_numbers(__version__):
         yield f"it has Gary {newest}, and this machine has {__version__}", "upgrade Gary on this machine first"
     if planned.installs or planned.upgrades:
         distribution, _, release = host.system.partition(" ")
         oldest = _OLDEST_SYSTEMS.get(distribution)
-        if oldest is None or () < _numbers(release) < oldest:
+        if oldest is None or () < version_numbers(release) < oldest:
             yield f"it runs {host.system}, not Debian 12, Ubuntu 22.04 or later", f"install Gary by hand; {_BY_HAND}"
         if host.other_install:
             yield f"{host.other_install} is not from the Debian package", f"upgrade this host by hand; {_BY_HAND}"
@@ -156,5 +156,5 @@ def leavers(hosts: Sequence[HostFacts]) -> list[str]:
     return [name for name, agent in agents.items() if agent.peers - agent.dead_peers - nodes]
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def version_numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))

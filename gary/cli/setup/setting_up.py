@@ -29,6 +29,7 @@ from gary.cli.setup.progress import Steps
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.setup.settings_file import with_settings
+from gary.cli.setup.staying_services import staying_notes, staying_services
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.core.commands.node_names import counted
 from gary.core.host.host_policy import Policy
@@ -49,6 +50,8 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
     kept = involved([host.facts for host in hosts if host.is_chosen or not is_replacing])
     setup = _Setup(hosts := [host for host in hosts if host.facts in kept], wishes)
     rows = setup.rows()
+    with progress_message("checking the applications' data"):
+        staying = staying_services(setup.upgraded)
     notes = [
         *(replacement_notes(session) if is_replacing else []),
         *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
@@ -58,6 +61,7 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
             else []
         ),
         *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
+        *staying_notes(staying),
         *(
             f"{name} still stores the applications' documents and secrets, so protect it like the other hosts."
             for name in sorted(wishes.voters)
@@ -65,7 +69,7 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
     setup.check_policies()
-    if not session.agree(rows, notes, new_cluster=is_replacing):
+    if not session.agree(rows, notes, new_cluster=is_replacing, staying=staying):
         return
     with Steps() as steps:
         setup.install(steps)
