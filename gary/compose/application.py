@@ -48,6 +48,7 @@ from gary.spec.limits import (
 )
 from gary.spec.model import Mount
 from gary.spec.networks import network_faults
+from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import replication_faults
 from gary.spec.schedule_faults import schedule_faults
 
@@ -228,7 +229,8 @@ def _with_claim_commands(services: Sequence[Service]) -> list[Service]:
 
 def _check_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
     """Record the conflicts between the spec's settings, each at the position of its Compose key."""
-    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec), *address_faults(spec)):
+    of_data = list(replication_faults(spec)) or divided_data_faults(spec)
+    for fault in (*network_faults(spec), *of_data, *schedule_faults(spec), *address_faults(spec)):
         node: Node = tree
         place = tree.place
         for key in fault.keys:

@@ -567,8 +567,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "moved or backed up."
         ),
         "share_data": Supported(
-            "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "
-            "replica has its own."
+            "`true`: all replicas use the same volumes and directories, so they run on one node. `false`: each has "
+            "its own, and runs on a node of its own. A service with data needs this key for more than one replica."
         ),
         "backup": Supported(
             "How to [back up](../operating/backups.md) the service's data. Default: stop the service while its files "

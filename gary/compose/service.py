@@ -42,7 +42,7 @@ from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.identity import normalized_name
 from gary.spec import templates
 from gary.spec.floating_addresses import checked_address
-from gary.spec.host_data import is_network_volume, source_of
+from gary.spec.host_data import is_network_volume, source_of, sources
 from gary.spec.limits import COUNT_MAX, NAME, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
@@ -137,6 +137,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     service = _with_ports_for_network_mode(service, entries, service_context)
     service = with_docker_socket(service, entries, gary, problems, service_context.warn)
     service = with_data_selection(service, gary, service_context.directory, problems)
+    service = _with_own_data(service, gary, problems)
     service = replace(service, backup=read_method(gary, service, problems))
     if service.schedule and "restart" not in entries and "restart_policy" not in deploy:
         service = replace(service, restart=RestartPolicy(RestartCondition.NONE))
@@ -160,6 +161,16 @@ def _connections(name: str, entries: Entries, service_context: ServiceContext) -
     others = {key: entry for key, entry in entries.items() if key != "hostname"}
     hostname = service_context.problems.read(parsed(templates.host_name), node, "")
     return {**_connections(name, others, service_context), "hostname": hostname}
+
+
+def _with_own_data(service: Service, gary: Entries, problems: Problems) -> Service:
+    """Apply ``share_data: false``. Replicas on one host use the same volumes, so each needs a host of its own."""
+    if "share_data" not in gary or service.share_data or service.mode is Mode.GLOBAL or not sources(service):
+        return service
+    if service.replicas_per_node_max > 1:
+        reason = "cannot give each replica its own data, because max_replicas_per_node lets several use one host's"
+        problems.add_conflict(gary["share_data"].place, reason, "Remove max_replicas_per_node")
+    return replace(service, replicas_per_node_max=1)
 
 
 def _check_mac_address(service: Service, entries: Entries, problems: Problems) -> None:

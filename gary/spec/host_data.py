@@ -11,10 +11,13 @@ from typing import Final
 from gary.spec.floating_addresses import placed_together
 from gary.spec.model import Mode, Mount, MountType, Partition, Service, Spec
 
-# System paths that exist separately on every host: its configuration, devices, state and sockets.
+# What each host has for itself: its devices, state, logs and sockets, and its own programs and settings.
 _SYSTEM_PATH: Final = re.compile(
-    r"/(?:etc|proc|sys|dev|run|var/run|var/log|tmp|usr|lib|boot)(?:/|$)|.*\.sock(?:et)?$|/$"
+    r"/|.*\.sock(et)?|/(proc|sys|dev|run|var/run|var/log|tmp|boot)(/.*)?|/etc|/usr|(/usr)?/lib(/(modules|firmware)(/.*)?)?"
+    r"|/etc/(localtime|timezone|hostname|hosts|resolv\.conf|machine-id|os-release|passwd|group|shadow)"
+    r"|(/etc/(ssl/certs|docker|systemd|ssh)|/usr(/local)?/s?bin|/usr/share/(zoneinfo|fonts|ca-certificates))(/.*)?"
 )
+_SYSTEM_DIRECTORIES: Final = ("/etc/", "/usr/", "/lib/")
 
 _DEVICE_OR_SOCKET: Final = re.compile(r"/(?:proc|sys|dev)(?:/|$)|.*\.sock(?:et)?$")
 
@@ -46,7 +49,9 @@ def is_application_path(path: str) -> bool:
 
 def belongs_to_system(mount: Mount) -> bool:
     """Whether the source must not be created as an empty directory: a socket, device or read-only system path."""
-    return bool((_SYSTEM_PATH if mount.read_only else _DEVICE_OR_SOCKET).match(mount.source))
+    if mount.read_only:
+        return mount.source.startswith(_SYSTEM_DIRECTORIES) or bool(_SYSTEM_PATH.fullmatch(mount.source))
+    return bool(_DEVICE_OR_SOCKET.match(mount.source))
 
 
 def sources(service: Service, *, read_only: bool = False) -> tuple[str, ...]:
@@ -85,6 +90,12 @@ def host_path_of(mount: Mount) -> str:
 def is_system_path(mount: Mount) -> bool:
     """Whether a bind mount is of a path that each host has for itself, unless ``include_data`` says otherwise."""
     return mount.type is MountType.BIND and not _is_data(replace(mount, payload=None))
+
+
+def is_among_system_files(mount: Mount) -> bool:
+    """Whether a bind mount is data, although it is under ``/etc``, ``/usr`` or ``/lib``."""
+    is_there = mount.type is MountType.BIND and not mount.beside and mount.source.startswith(_SYSTEM_DIRECTORIES)
+    return is_there and _is_data(mount)
 
 
 def has_home(service: Service) -> bool:
@@ -151,7 +162,7 @@ def _is_data(mount: Mount) -> bool:
     if mount.beside:
         return not mount.source.endswith((".sock", ".socket"))
     if mount.type is MountType.BIND:
-        return _SYSTEM_PATH.match(mount.source) is None
+        return _SYSTEM_PATH.fullmatch(mount.source) is None
     return mount.type is MountType.VOLUME and source_of(mount) != ""
 
 

@@ -90,30 +90,30 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
         hosts.eventually(lambda: sum(len(host.running()) for host in live) == 5, TIMEOUT_S, "all services run again")
         check()
         monkeypatch.setenv("DOCKER_HOST", live[0].agent.docker_environment["DOCKER_HOST"])
-        check_predictions_without_mounts(hosts, live[0], tmp_path)
+        check_replicate_without_mounts(hosts, live[0], tmp_path)
 
 
-def check_predictions_without_mounts(hosts: Cluster, host: Host, directory: Path) -> None:
-    """Only the container shows whether a replicated service has a volume from its image."""
+def check_replicate_without_mounts(hosts: Cluster, host: Host, directory: Path) -> None:
+    """Only the image shows whether a replicated service has a volume."""
     idle = anywhere("sleep", "100000") | {"x-gary": {"replicate": True, "partition": "heal"}}
-    services = {"bare": idle, "rows": idle | {"image": "rows:1", "build": "."}}
-    (file := directory / "cache.yaml").write_text(json.dumps({"name": "cache", "services": services}))
+    services = {"rows": idle | {"image": "rows:1", "build": "."}}
+    (file := directory / "cache.yaml").write_text(json.dumps({"name": "cache", "services": services | {"bare": idle}}))
     user = User(host, directory / "key")
+    assert b"cannot replicate bare: it has no volume" in b" ".join(user.run("deploy", file).stderr.split())
+    file.write_text(json.dumps({"name": "cache", "services": services}))
     user.output("deploy", file)
 
     def is_predicted() -> bool:
-        status = b" ".join(user.output("status", "cache").split())
-        return all(text in status for text in (b"rows/1 fails over", b"bare/1 moves", b"it starts EMPTY"))
+        return b"rows/1 fails over" in b" ".join(user.output("status", "cache").split())
 
-    hosts.eventually(is_predicted, TIMEOUT_S, "the status tells the two services apart")
+    hosts.eventually(is_predicted, TIMEOUT_S, "the status predicts a failover")
 
 
-def test_a_replicated_service_without_a_data_mount_is_named_and_its_writes_are_found(hosts: Cluster) -> None:
+def test_the_writes_of_a_replicated_service_outside_its_mounts_are_found(hosts: Cluster) -> None:
     require_btrfs()
     (host,) = hosts.start_agents(1)
-    db = anywhere("sleep", "100000") | {"x-gary": {"replicate": True}, "tmpfs": ["/mounted"]}
-    answer = hosts.deploy(host, {"name": "shop", "services": {"db": db}})
-    assert "db has replicate but no data mount" in str(answer)
+    db = anywhere("sleep", "100000") | {"x-gary": {"replicate": True}, "volumes": ["/mounted"]}
+    hosts.deploy(host, {"name": "shop", "services": {"db": db}})
     Inside(host, "db/1").run("sh", "-c", "for d in /data /tmp /mounted; do mkdir -p $d; echo row > $d/rows; done")
     pid = host.docker("inspect", "--format", "{{.State.Pid}}", host.running()[0].id).strip()
     assert host.machine.run([sys.executable, "-c", LOOK, pid]).split() == ["/data"]

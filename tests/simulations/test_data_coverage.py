@@ -225,7 +225,8 @@ def test_a_directory_that_others_use_stays_where_it_is(source: str) -> None:
     it, spec = Shop(), compose(web=[f"{source}:/files"])
     path = spec.services[0].mounts[0].source
     for host in it.cluster.hosts:
-        host.files.own[path], host.files.network_mounts = "tree:theirs", {"/mnt/nas"}
+        host.files.own[path], host.files.network_mounts = EMPTY, {"/mnt/nas"}
+    it.cluster.hosts[1].files.own[path] = "tree:theirs"
     answer = it.up(spec)
     assert all(path in host.files.own for host in it.cluster.hosts)
     assert outcomes(answer) == {"web": "waits"}

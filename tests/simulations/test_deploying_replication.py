@@ -55,6 +55,7 @@ def test_a_deploy_says_what_the_loss_of_a_host_means_for_each_stateful_service()
     )
     answer = planned(cluster, Spec("shop", services))
     assert {row["service"]: row["outcome"] for row in answer["host_loss"]} == {
+        "f": "cache",
         **dict.fromkeys("ab", "fails_over"),
         **dict.fromkeys("cg", "needs_promote"),
         "d": "no_other_host",
@@ -63,14 +64,6 @@ def test_a_deploy_says_what_the_loss_of_a_host_means_for_each_stateful_service()
     assert [warning.split()[0] for warning in answer["warnings"]] == ["d", "e"]
     stateless = planned(cluster, app(2))
     assert (stateless["host_loss"], stateless["notes"]) == ([], [])
-
-
-def test_a_deploy_does_not_suggest_shared_data_for_replicas_that_must_be_on_separate_hosts() -> None:
-    cluster = cluster_of(3, 1)
-    notes = (
-        planned(cluster, app(3, mounts=(VOLUME,), partition=Partition.HOLD, replicas_per_node_max=n)) for n in (0, 1)
-    )
-    assert ["share_data" in " ".join(answer["notes"]) for answer in notes] == [True, False]
 
 
 def test_a_deploy_names_the_mounts_and_privileges_that_weaken_replication() -> None:

@@ -1,13 +1,16 @@
-"""Gary warns about data that neither a copy nor a backup would have."""
+"""Gary refuses or reports data that neither a copy nor a backup would have."""
 
 from __future__ import annotations
+
+from contextlib import nullcontext
 
 import pytest
 
 from gary.compose import load
-from gary.core.commands.uncovered_data import uncovered_data_warnings
+from gary.core.commands.uncovered_data import check_replicated_data, uncovered_data_warnings
 from gary.core.deployments.containers.outside_writes import INTERVAL_S
 from gary.core.deployments.documents.state import State
+from gary.errors import CommandError
 from tests.simulations.test_data_coverage import DeclaredImage, Shop
 
 REPLICATE = "x-gary: {replicate: {every: 1h}}"
@@ -21,13 +24,6 @@ def shop(db, top=""):
 @pytest.mark.parametrize(
     ("db", "top", "declared", "expected"),
     [
-        (REPLICATE, "", [], "loses ALL that it writes;"),
-        (REPLICATE, "", None, "unless its image declares a volume"),
-        (REPLICATE, "", ["/data"], ""),
-        (f"{REPLICATE}, tmpfs: /data", "", ["/data"], "loses ALL"),
-        (f"{REPLICATE}, volumes: [/data]", "", [], ""),
-        (f"{REPLICATE}, volumes: ['data:/data']", "", [], ""),
-        (f"{REPLICATE}, volumes: ['/etc/letsencrypt:/data']", "", [], ""),
         ("", REPLICATE, [], "replicate covers no data;"),
         ("", REPLICATE, ["/data"], ""),
         ("volumes: ['data:/data']", REPLICATE, [], ""),
@@ -43,18 +39,40 @@ def test_the_plan_warns_if_there_is_no_data_to_cover(db, top, declared, expected
     assert [expected in warning for warning in warnings] == [True] * bool(expected)
 
 
+@pytest.mark.parametrize(
+    ("more", "declared", "expected"),
+    [
+        ("", [], "it has no volume"),
+        ("", None, "no host can tell"),
+        ("", ["/data"], ""),
+        ("tmpfs: /data", ["/data"], "it has no volume"),
+        ("volumes: ['/var/run/docker.sock:/docker.sock']", [], "it has no volume"),
+        ("volumes: [/data]", [], ""),
+        ("volumes: ['data:/data']", [], ""),
+        ("volumes: ['/etc/letsencrypt:/data']", [], ""),
+    ],
+)
+def test_only_a_service_with_data_may_have_its_own_replicate(more, declared, expected):
+    known = {} if declared is None else {"db": declared}
+    with pytest.raises(CommandError, match=expected) if expected else nullcontext():
+        check_replicated_data(State(), shop(f"{REPLICATE}, {more}"), known, is_dry_run=False)
+
+
 @pytest.mark.long
-def test_a_running_container_shows_that_its_image_declares_a_volume():
+def test_a_deploy_looks_for_volumes_in_the_image_of_a_replicated_service():
+    it = Shop(1)
+    with pytest.raises(CommandError, match="cannot replicate db: it has no volume"):
+        it.up(shop(REPLICATE), DeclaredImage("db", "public"))
+    assert not it.ask("ps")["deployments"]
     it, image = Shop(1), DeclaredImage("db", "public", volumes=("/data",))
-    it.up(shop(REPLICATE), image)
-    assert "no data mount" not in str(it.up(shop(REPLICATE), image)["warnings"])
+    assert [it.up(shop(REPLICATE), image)["generation"] for _ in range(2)] == [1, 1]
 
 
 @pytest.mark.long
 def test_repeated_writes_outside_the_mounts_are_a_warning_until_a_label_dismisses_them():
     it = Shop(1)
     cluster, (host,) = it.cluster, it.cluster.hosts
-    assert "db has replicate but no data mount" in str(it.up(shop(REPLICATE))["warnings"])
+    it.up(shop(f"{REPLICATE}, volumes: ['data:/data']"))
 
     def reported_after(seconds):
         cluster.run(seconds)
@@ -69,5 +87,5 @@ def test_repeated_writes_outside_the_mounts_are_a_warning_until_a_label_dismisse
     assert "'gary.ignore-writes: /srv/files'" in fix
     cluster.restart(host)
     assert reported_after(20.0) == [fix]
-    it.up(shop(f"{REPLICATE}, deploy: {{labels: {{gary.ignore-writes: /srv/files}}}}"))
+    it.up(shop(f"{REPLICATE}, volumes: ['data:/data'], deploy: {{labels: {{gary.ignore-writes: /srv/files}}}}"))
     assert (reported_after(1.0), host.engine.living(cluster.clock.now)) == ([], containers)

@@ -17,7 +17,6 @@ _HOST_LOSS: Final = {
     "not_replicated": "the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
 }
 _LACKS: Final = {
-    "data_mount": "restarts on another host, EMPTY unless its image declares a volume; mount one for its data",
     "private_network": "waits for 'gary promote'; its network_mode rules out an automatic failover",
     "third_node": (
         "waits for 'gary promote'; 'partition: failover' needs three nodes that are up; if you have only two, add a "

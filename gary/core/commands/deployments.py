@@ -37,7 +37,6 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
 from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.commands.release_data import unshared_data_notes
 from gary.core.commands.replies import status_json
 from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
@@ -65,7 +64,9 @@ from gary.spec.drills import drill_of
 from gary.spec.external import PREFIX
 from gary.spec.hostnames import stated_hostnames, without_hostnames
 from gary.spec.pinning import with_restart_dependents
+from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import with_groups
+from gary.spec.stops import started
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
@@ -173,6 +174,10 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
         spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
+    for fault in divided_data_faults(spec, started(state.spec, state.services)):
+        raise CommandError(
+            ErrorCode.REFUSED, f"cannot scale {state.name}: {fault.reason}", f"{fault.hint}; then deploy"
+        )
     if ungrouped:
         spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
     return await _write(here, deployment, spec, command, MountPlan())
@@ -560,7 +565,7 @@ def _planned(here: CommandedNode, id: DeploymentId, old: Spec | None, new: Spec)
         "generation": 1,
         "created": old is None,
         "changes": changes,
-        "notes": [*unshared_data_notes(old, new), *deploy_notes(old, new), *client_notes(old, new)],
+        "notes": [*deploy_notes(old, new), *client_notes(old, new)],
         "with_new_mounts": [each.name for each in new.services if each.mounts != mounts_before.get(each.name, ())],
         "durable_on": [],
         # All live hosts are considered, because the replicas have not been placed yet.

@@ -28,7 +28,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
-from gary.spec import Mount, Spec
+from gary.spec import Mount
 from gary.spec.host_data import UNKNOWN, has_initial_contents
 
 
@@ -162,21 +162,6 @@ def _describe_initial_contents(mount: Mount) -> str:
         if mount.imprint == UNKNOWN
         else "starts with an empty directory"
     )
-
-
-def unshared_data_notes(old: Spec | None, new: Spec) -> list[str]:
-    """Return a note for each new or scaled-up service whose replicas each get separate data on their own host."""
-    notes: list[str] = []
-    for service in new.services:
-        before = None if old is None else old.service(service.name)
-        has_more = before is None or (service.replicas, service.share_data) > (before.replicas, before.share_data)
-        is_decided = service.share_data or service.replicas_per_node_max == 1
-        if has_more and service.replicas > 1 and not is_decided and specs.has_home(service):
-            notes.append(
-                f"replicas of {service.name} on different hosts do not share {listed(specs.sources(service))}; "
-                "set x-gary: {share_data: true} to run all replicas on one host with shared data"
-            )
-    return notes
 
 
 def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:

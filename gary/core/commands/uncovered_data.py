@@ -1,49 +1,57 @@
-"""Warn about replication and backups that have no data to cover. No IO."""
+"""Check that replication and backups have data to cover. No IO."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from posixpath import normpath
 
-from gary.core.commands.mounts.path_owners import may_hold_data
 from gary.core.deployments.data.data_mounts import data_mounts
 from gary.core.deployments.documents.state import State
+from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
 from gary.spec import Mode, RuntimeName, Service, Spec, sources
-from gary.spec.host_data import is_anonymous, is_system_path
+from gary.spec.host_data import is_anonymous
 from gary.spec.replication_defaults import replicates_by_default
 
 _FIX = "mount a volume where the program writes; that replaces the container, so first save any data with 'gary cp'"
 
 
+def check_replicated_data(state: State, spec: Spec, declared: Mapping[str, Sequence[str]], *, is_dry_run: bool) -> None:
+    """Raise ``CommandError`` if a service has its own ``replicate``, and is not known to have any data.
+
+    ``spec`` is the client's. ``declared``: the volumes of each service's image, if an engine has reported them. A dry
+    run pulls no image, so it accepts an unknown one.
+    """
+    for service in spec.services:
+        if not service.replicate or sources(service) or sources(service, read_only=True):
+            continue
+        has_data = _has_anonymous_data(state, service, declared.get(service.name))
+        if has_data is False:
+            message = f"cannot replicate {service.name}: it has no volume, so a failover would lose all that it writes"
+            raise CommandError(ErrorCode.REFUSED, message, f"remove replicate, or {_FIX}")
+        if has_data is None and not is_dry_run:
+            message = f"cannot replicate {service.name}: no host can tell whether its image declares a volume"
+            raise CommandError(ErrorCode.REFUSED, message, "list the directory with its data under volumes")
+
+
 def uncovered_data_warnings(state: State, spec: Spec, declared: Mapping[str, Sequence[str]]) -> list[str]:
-    """``spec`` is the client's. ``declared``: the volumes of each service's image, if an engine has reported them."""
+    """Return a warning for each top-level setting that covers no data. The arguments are as above."""
     services = [service for service in spec.services if service.mode is Mode.REPLICATED]
-    has_more = {service.name: _has_other_data(state, service, declared.get(service.name)) for service in services}
-    warnings = []
-    for service in services:
-        if service.replicate and not (sources(service) or has_more[service.name]):
-            doubt = ", unless its image declares a volume" if has_more[service.name] is None else ""
-            warnings.append(
-                f"{service.name} has replicate but no data mount, so a failover loses ALL that it writes{doubt}; {_FIX}"
-            )
+    has_more = {service.name: _has_anonymous_data(state, service, declared.get(service.name)) for service in services}
+    doubt, warnings = ", unless an image declares a volume" if None in has_more.values() else "", []
     could_cover = [service for service in services if service.replicate or replicates_by_default(service)]
     if could_cover and not any(service.replicate or has_more[service.name] for service in could_cover):
-        doubt = ", unless an image declares a volume" if None in has_more.values() else ""
         warnings.append(f"replicate covers no data{doubt}; {_FIX}")
     if spec.backup is not None and not any(has_more[service.name] or service.backup.dump for service in services):
         coming = State(specs={Generation("", 0, "0"): spec})
         if not data_mounts(coming, (f"{service.name}/1" for service in services)):
-            doubt = ", unless an image declares a volume" if None in has_more.values() else ""
             warnings.append(f"the backups will contain no data{doubt}; {_FIX}")
     return warnings
 
 
-def _has_other_data(state: State, service: Service, declared: Sequence[str] | None) -> bool | None:
-    """Whether the service has anonymous volumes, or system paths that the deploy may replicate. None is unknown."""
-    written = [mount for mount in service.mounts if not mount.read_only and mount.target not in service.exclude_data]
-    has_system_data = any(is_system_path(mount) and may_hold_data(mount.source) for mount in written)
-    if any(map(is_anonymous, written)) or (has_system_data and (service.replicate or replicates_by_default(service))):
+def _has_anonymous_data(state: State, service: Service, declared: Sequence[str] | None) -> bool | None:
+    """Whether the service has anonymous volumes, also from its image. None is unknown."""
+    if any(map(is_anonymous, service.mounts)):
         return True
     if service.runtime is not RuntimeName.DOCKER:
         return False

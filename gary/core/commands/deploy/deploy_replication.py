@@ -22,14 +22,16 @@ from gary.data.base import DataKind, DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
 from gary.shell_commands import shell_command
-from gary.spec import Partition, Service, Spec, has_home, sources
-from gary.spec.host_data import group_name, is_anonymous, is_within
+from gary.spec import Partition, Service, Spec, has_home
+from gary.spec.caches import is_cache
+from gary.spec.host_data import group_name, is_within
 from gary.spec.replication_faults import replicated_groups, unfenced
 
 
 class HostLoss(StrEnum):
     """What happens to a stateful service when the host with its data is lost."""
 
+    CACHE = "cache"
     FAILS_OVER = "fails_over"
     NEEDS_PROMOTE = "needs_promote"
     NO_OTHER_HOST = "no_other_host"
@@ -101,6 +103,8 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collecti
     def row(service: Service) -> Json:
         if service.name in waiting or uncopied_data(groups.get(service.name, ())):
             return {"outcome": HostLoss.WAITS.value}
+        if is_cache(service):
+            return {"outcome": HostLoss.CACHE.value}
         if service.replicate is None:
             return {"outcome": HostLoss.NOT_REPLICATED.value}
         group = groups[service.name]
@@ -108,14 +112,14 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collecti
         if (obstacle := planned_obstacle(service.partition, hosts, voting)) is Obstacle.NO_COPY:
             return {"outcome": HostLoss.NO_OTHER_HOST.value}
         if obstacle is None:
-            has_mount = sources(service) or sources(service, read_only=True) or any(map(is_anonymous, service.mounts))
-            return {"outcome": HostLoss.FAILS_OVER.value} | ({} if has_mount else {"lacks": "data_mount"})
+            return {"outcome": HostLoss.FAILS_OVER.value}
         if unfenced(group):
             return {"outcome": HostLoss.NEEDS_PROMOTE.value, "lacks": "private_network"}
         could_fail_over = planned_obstacle(Partition.FAILOVER, hosts, voting) is None
         return {"outcome": HostLoss.NEEDS_PROMOTE.value} | ({} if could_fail_over else {"lacks": "third_node"})
 
-    stateful = (each for each in spec.services if each.replicas and (declares_data(each) or each.name in waiting))
+    running = (each for each in spec.services if each.replicas)
+    stateful = (each for each in running if declares_data(each) or is_cache(each) or each.name in waiting)
     return [{"service": service.name, **row(service)} for service in stateful]
 
 

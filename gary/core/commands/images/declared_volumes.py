@@ -12,7 +12,7 @@ from gary.core.content.io_requests import InspectImage, Pull
 from gary.core.deployments.data.data_places import may_leave_anonymous_data, unbound_anonymous_data
 from gary.core.deployments.documents.state import State
 from gary.identity import Generation, NodeId, service_of
-from gary.spec import Pin, Service, Spec
+from gary.spec import Pin, Service, Spec, sources
 from gary.spec.host_data import is_anonymous
 from gary.spec.pinning import is_same_image
 from gary.spec.replication_defaults import replicates_by_default
@@ -23,7 +23,8 @@ _MEMBERS_MAX: Final = 3
 
 def needs_volumes(state: State, service: Service, pin: Pin | None) -> bool:
     """Whether the image's volumes decide if ``service`` is replicated, and its containers have not shown them yet."""
-    if not replicates_by_default(service) or service.is_job or service.schedule:
+    has_own_setting = service.replicate is not None and not sources(service)
+    if not has_own_setting and (not replicates_by_default(service) or service.is_job or service.schedule):
         return False
     before = state.services.get(service.name)
     if before is None or (before.image, before.pin) != (service.image, pin):

@@ -4,9 +4,8 @@ It does not change the deployment. The reply streams ``progress`` items first. T
 fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
 node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
 for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
-another image. ``kept`` confirms that this node has understood the argument of that name. ``anonymous_data`` has the
-services that would lose their anonymous volumes with their host, unless the deploy replicates or adopts those.
-``warnings`` are about replication and backups without data.
+another image. ``kept`` confirms that this node has understood the argument of that name. ``warnings`` are about
+replication and backups without data.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import parse_spec
 from gary.core.commands.earlier_specs import check_name_available
-from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes, services_with_anonymous_data
+from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
 from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
 from gary.core.commands.images.member_engines import (
@@ -89,12 +88,11 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         ErrorCode.UNAVAILABLE, f"{here.settings.name} cannot accept the upload of images and files: ", hint
     ):
         answer = await resolution.reply(TicketOwner(command.asker, command.operator))
-    if anonymous := services_with_anonymous_data(here.node, state, spec, resolution.declared):
-        answer["anonymous_data"] = anonymous
     if spec.backup or any(service.replicate for service in spec.services):
-        from gary.core.commands.uncovered_data import uncovered_data_warnings
+        from gary.core.commands.uncovered_data import check_replicated_data, uncovered_data_warnings
 
         found = {name: volumes for name, volumes in answer.get("volumes", {}).items() if volumes is not None}
+        check_replicated_data(state, spec, resolution.declared | found, is_dry_run=is_dry_run)
         if warnings := uncovered_data_warnings(state, spec, resolution.declared | found):
             answer["warnings"] = warnings
     if state.drill:

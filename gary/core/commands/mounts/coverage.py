@@ -13,14 +13,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations
 
-from gary.core.commands.mounts.path_owners import PathOwners, is_drop_folder, is_known_data, may_hold_data
+from gary.core.commands.mounts.path_owners import PathOwners, is_drop_folder
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_mounts import is_replicated_path, uncopied_data
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
 from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
-from gary.spec.host_data import host_path_of, is_system_path, is_within, source_of, written_data
+from gary.spec.host_data import host_path_of, is_among_system_files, is_system_path, is_within, source_of, written_data
 from gary.spec.replication_defaults import defaults_of, replicates_by_default, without_defaults
 from gary.spec.replication_faults import replication_faults, unfenced
 
@@ -41,7 +41,7 @@ def paths_to_judge(state: State, spec: Spec) -> list[Mount]:
     if not _asks_for_replication(spec):
         return []
     mounts = (mount for service in spec.services for mount in _undecided(service))
-    paths = {host_path_of(mount) for mount in mounts if not is_system_path(mount) or may_hold_data(mount.source)}
+    paths = {host_path_of(mount) for mount in mounts if not is_system_path(mount)}
     paths.update(path for service in spec.services for path in _written_paths(service))
     return [Mount(MountType.BIND, path, path) for path in sorted(paths) if not is_replicated_path(state, path)]
 
@@ -85,10 +85,10 @@ class _Planner:
         return [[service for service in services if service.name in names] for names in groups]
 
     def _with_own_paths(self, service: Service) -> Service:
-        """Include the service's data in system paths, and exclude its drop folders."""
+        """Exclude the service's drop folders. Include its data among system files, which Gary 0.17 would not copy."""
         writable = [mount for mount in _undecided(service) if not mount.read_only]
-        data = (m for m in writable if _is_doubtful(m) and (is_known_data(m.source) or self._is_free(m)))
-        dropped = (mount.target for mount in writable if self._is_drop_folder(mount))
+        dropped = [mount.target for mount in writable if self._is_drop_folder(mount)]
+        data = (mount for mount in writable if is_among_system_files(mount) and mount.target not in dropped)
         return replace(_including(service, data), exclude_data=tuple(sorted({*service.exclude_data, *dropped})))
 
     def _is_drop_folder(self, mount: Mount) -> bool:
@@ -106,7 +106,8 @@ class _Planner:
         """Include the system paths inside ``written`` data, and the directories around it that nobody else has."""
 
         def is_needed(mount: Mount) -> bool:
-            if is_system_path(mount) and any(is_within(mount.source, outer) for outer in written):
+            is_in_system = is_system_path(mount) or is_among_system_files(mount)
+            if is_in_system and any(is_within(mount.source, outer) for outer in written):
                 return True
             return _reads_around(mount, written) and self._is_free(mount)
 
@@ -123,21 +124,15 @@ class _Planner:
 
     def covered(self, group: Sequence[Service], coverage: Coverage) -> Sequence[Service]:
         """Return the services of ``group`` that change, and add the reasons to wait to ``coverage``."""
-        doubts = [
-            f"{mount.source} may hold data of {service.name}, or files of the host; {_CHOOSE}"
-            for service in group
-            for mount in _undecided(service)
-            if not mount.read_only and _is_doubtful(mount)
-        ]
         has_files = any(service.replicate or sources(service) for service in group)
         writers = {s.name for s in group if sources(s) or (s.name in self._with_image_data and not has_files)}
-        if (settings := _settings(group)) is None or not (has_files or writers or doubts):
+        if (settings := _settings(group)) is None or not (has_files or writers):
             return ()
         if obstacles := list(self._obstacles(group)):
             group = self._left_in_place(group, obstacles[0])
         else:
             group = [_adopting(service, *settings) if service.name in writers else service for service in group]
-        if not (reasons := [*obstacles, *doubts, *_reasons_to_hold(group)]):
+        if not (reasons := [*obstacles, *_reasons_to_hold(group)]):
             return group
         names = [service.name for service in group]
         effect = "fail over" if any(service.replicate for service in group) else "be replicated or fail over"
@@ -237,10 +232,6 @@ def _undecided(service: Service) -> list[Mount]:
     return [m for m in _host_mounts(service) if m.target not in (*service.include_data, *service.exclude_data)]
 
 
-def _is_doubtful(mount: Mount) -> bool:
-    return is_system_path(mount) and may_hold_data(mount.source)
-
-
 def _written_paths(service: Service) -> list[str]:
     return list(filter(None, map(host_path_of, written_data(service))))
 
@@ -248,8 +239,7 @@ def _written_paths(service: Service) -> list[str]:
 def _reads_around(mount: Mount, written: set[str]) -> bool:
     """Whether ``mount`` only reads a directory that has ``written`` data inside, but is not part of such data."""
     path = host_path_of(mount)
-    may_be_data = not is_system_path(mount) or may_hold_data(path)
-    is_reader = mount.read_only and may_be_data and not any(is_within(path, outer) for outer in written)
+    is_reader = mount.read_only and not is_system_path(mount) and not any(is_within(path, outer) for outer in written)
     return is_reader and any(is_within(inner, path) for inner in written)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 
 from gary.core.commands.mounts.carry_over import is_plain_volume, only_read_volumes, services_with_new_data
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
@@ -94,29 +95,42 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
 def place_at_existing_directories(
     state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan
 ) -> None:
-    """Do the same for new absolute paths. Several hosts may have the same files there, so that is only a warning."""
+    """Do the same for new absolute paths. Hosts do not disclose their files, so those may always differ."""
     coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())
-    known = {mount.source for service in state.services.values() for mount in service.mounts} | found.used
+    known = {host_path_of(mount) for service in state.services.values() for mount in service.mounts} | found.used
     for groups in replicas_by_services(coming):
         services = [coming.services[service_of(slot)] for slot in groups[0]]
-        absolute = (m for each in services for m in written_data(each) if m.type is MountType.BIND and not m.beside)
+        absolute = {host_path_of(mount) for each in services for mount in written_data(each) if not mount.beside}
         having = {
             path: [node for node, imprint in found.imprints.get(path, {}).items() if imprint != EMPTY]
-            for path in sorted({mount.source for mount in absolute} - known)
+            for path in sorted(absolute - known - {""})
         }
+        for group, path in product(groups, sorted(absolute & known)):
+            _check_one_copy(state, services, group, path, hosts)
         nodes = sorted({node for nodes in having.values() for node in nodes if can_run(services, node, hosts)})
         free = [group for group in groups if plan.homes.keys().isdisjoint(group) and not _is_placed(coming, group)]
         if hosts.have_homes or not free:
             continue
         if len(nodes) > len(free):
-            paths = listed([path for path, nodes in having.items() if nodes])
-            plan.warnings.append(
-                f"{hosts.named(nodes)} all have files at {paths}, and {services[0].name} may start on any of them; if "
-                f"the files differ, {_how_to_choose(services[0])}"
-            )
-            continue
+            error = _ambiguity_error(spec.name, services[0], having, nodes, hosts, plan)
+            hint = f"{error.hint}; if it only reads there, add ':ro'; if all hosts share the files, list the path in "
+            raise CommandError(error.code, error.message, hint + "x-gary.same_everywhere")
         for group, node in zip(free, nodes, strict=False):
             plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
+
+
+def _check_one_copy(state: State, services: Sequence[Service], group: Sequence[Slot], path: str, hosts: Hosts) -> None:
+    """Raise if ``path`` becomes the shared data of slots that have so far written it on different hosts."""
+
+    def has_own(slot: Slot) -> bool:
+        before = state.service(slot) or Service("")
+        return path in before.same_everywhere and any(m.source == path and not m.read_only for m in before.mounts)
+
+    running = {promise.node for slot in filter(has_own, group) for promise in state.active_promises.get(slot, ())[:1]}
+    if len(nodes := [node for node in running if can_run(services, node, hosts)]) > 1:
+        message = f"cannot deploy {state.name}: its services have written {path} on {hosts.named(nodes)}"
+        hint = f"{_how_to_choose(services[0])}; if all hosts share the files, list the path in x-gary.same_everywhere"
+        raise CommandError(ErrorCode.CONFLICT, message, hint)
 
 
 def _how_to_choose(service: Service) -> str:

@@ -11,13 +11,8 @@ from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.path_search import NETWORK, PROJECT
 from gary.identity import NodeId
 from gary.spec import Mount
-from gary.spec.host_data import host_path_of, relative_path_suffix
+from gary.spec.host_data import host_path_of, is_among_system_files, relative_path_suffix
 
-_PROVIDED: Final = re.compile(
-    r"/etc/(localtime|timezone|hostname|hosts|resolv\.conf|machine-id|os-release|passwd|group|shadow|ssl|ssl/certs|pki)"
-    r"|/etc/(docker|systemd|ssh)(/.*)?|/usr/share/(zoneinfo|fonts|ca-certificates)(/.*)?"
-    r"|/usr(/local)?(/share|/src|/etc|/var|/(s?bin|lib\w*|include)(/.*)?)?|.*\.sock(et)?"
-)
 _KNOWN_DATA: Final = re.compile(r"(/etc/letsencrypt|/usr/local/[^/]*(data|db)|/usr/local/[^/]+/data)(/.*)?")
 _SHARED: Final = re.compile(
     r"/(home|srv|opt|mnt|media|var|var/(lib|cache|spool|mail|tmp))|/(s?bin|lib\d+)(/.*)?"
@@ -26,15 +21,6 @@ _SHARED: Final = re.compile(
     r"|\.docker|\.(ssh|gnupg|aws|kube)(/.*)?))?"
 )
 _DROP_FOLDER: Final = re.compile(r".*/(consume|import|watch)")
-
-
-def may_hold_data(system_path: str) -> bool:
-    """Whether applications keep data at such a path, although the host's own files are beside it."""
-    return system_path.startswith(("/etc/", "/usr/")) and not _PROVIDED.fullmatch(system_path)
-
-
-def is_known_data(system_path: str) -> bool:
-    return bool(_KNOWN_DATA.fullmatch(system_path))
 
 
 def is_drop_folder(path: str) -> bool:
@@ -63,4 +49,6 @@ class PathOwners:
             return "is on network storage (if all hosts mount it, list it in x-gary.same_everywhere)"
         if PROJECT in signs or (mount.beside and not relative_path_suffix(mount) and not self.is_nowhere(mount)):
             return "holds a Compose project"
+        if is_among_system_files(mount) and not _KNOWN_DATA.fullmatch(path) and not self.is_nowhere(mount):
+            return "may hold files of the host"
         return "belongs to the host or its users" if _SHARED.fullmatch(path) else ""

@@ -1,0 +1,39 @@
+"""Find the services whose file leaves open whether several replicas share their data. No IO.
+
+Under Docker Compose they share it. On several hosts they cannot, so the file must choose between that and its spread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gary.spec.files import shown_path
+from gary.spec.host_data import has_home, is_network_volume, sharing, source_of, written_data
+from gary.spec.model import Fault, Spec
+
+
+def divided_data_faults(spec: Spec, old: Spec | None = None) -> Iterator[Fault]:
+    """Yield a fault for each service whose data would be divided among hosts, and among more than in ``old``."""
+    counts, before = _copies(spec), _copies(old) if old else {}
+    for service in filter(has_home, spec.services):
+        mounts = [mount for mount in written_data(service) if not is_network_volume(mount)]
+        if mounts and service.replicas_per_node_max != 1 and counts[service.name] > max(1, before.get(service.name, 1)):
+            data = ", ".join(sorted({shown_path(each.beside) if each.beside else source_of(each) for each in mounts}))
+            reads = ". If it only reads there, add ':ro'" if any(mount.beside for mount in mounts) else ""
+            yield Fault(
+                ("services", service.name, "deploy", "replicas"),
+                f"the replicas of {service.name} write to {data}, which replicas on different hosts cannot share",
+                "Add 'share_data: true' to its x-gary to run them on one host with the same data, or "
+                f"'share_data: false' to give each its own host and data{reads}",
+            )
+
+
+def _copies(spec: Spec) -> dict[str, int]:
+    """Return for each service how many separate sets of data its replicas would have."""
+    shared, services = sharing(spec), {service.name: service for service in spec.services}
+
+    def count(name: str) -> int:
+        group = [services[other] for other in shared.get(name, (name,)) if services[other].replicas]
+        return min((1 if service.share_data else service.replicas for service in group), default=0)
+
+    return {name: count(name) if service.replicas else 0 for name, service in services.items()}
