@@ -13,9 +13,11 @@ from gary.engine.containers import Attachment, ContainerApi, Exec
 from gary.engine.dialing import tls_context
 from gary.engine.frames import STDOUT
 from gary.engine.threads import EngineThreads
+from gary.runtime.redaction import Confidential
 
 _CHUNK_BYTES: Final = 1 << 20
-_MESSAGE_BYTES_MAX: Final = 300
+_ERROR_BYTES_MAX: Final = 1 << 14
+_MESSAGE_CHARACTERS_MAX: Final = 300
 _CHECK_BYTES_MAX: Final = 4096
 _EXIT_TIMEOUT_S: Final = 30.0
 
@@ -75,7 +77,8 @@ class ContainerCommand:
                     await asyncio.wait({feeding})
                 code = await threads.run(command.exit_code, _EXIT_TIMEOUT_S)
             except EngineError as error:
-                raise DataError(f"cannot run the command: {error}") from error
+                cause = Confidential.of([self._command]).removed_from(str(error))
+                raise DataError(f"cannot run the command: {cause}") from error
             finally:
                 await threads.join()
         if code is None:
@@ -92,7 +95,7 @@ class ContainerCommand:
                 if stream == STDOUT:
                     chunk += data
                 else:
-                    self._errors = (self._errors + data)[-_MESSAGE_BYTES_MAX:]
+                    self._errors = (self._errors + data)[-_ERROR_BYTES_MAX:]
                 if len(chunk) >= _CHUNK_BYTES:  # Waking the event loop for each small piece would slow a dump down.
                     break
         except EngineError as error:
@@ -100,7 +103,8 @@ class ContainerCommand:
         return chunk
 
     def _failure(self, message: str) -> DataError:
-        said = " ".join(self._errors.decode(errors="replace").split())
+        errors = Confidential.of([self._command]).removed_from(self._errors.decode(errors="replace"))
+        said = " ".join(errors.split())[-_MESSAGE_CHARACTERS_MAX:]
         return DataError(f"{message}: {said}" if said else message)
 
 

@@ -29,6 +29,7 @@ from gary.runtime.base import (
 )
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import StartRefused
+from gary.runtime.redaction import Confidential
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
 from gary.spec.model import SettingValue
 from gary.spec.settings import SETTINGS, Kind
@@ -608,8 +609,19 @@ def _reason(body: Mapping[str, Any], summary: Summary) -> str:
     if summary.state is ContainerState.EXITED and raw_state.get("OOMKilled"):
         return "the container was killed because it ran out of memory"
     if summary.state is not ContainerState.RUNNING:
-        return shorten_error(str(raw_state.get("Error") or ""))
-    return docker_health.failure(body) if summary.health is Health.UNHEALTHY else ""
+        return shorten_error(str(raw_state["Error"]), _confidential(body)) if raw_state.get("Error") else ""
+    return docker_health.failure(body, _confidential(body)) if summary.health is Health.UNHEALTHY else ""
+
+
+def _confidential(body: Mapping[str, Any]) -> Confidential:
+    config, log = body["Config"], (body.get("HostConfig") or {}).get("LogConfig") or {}
+    test = (config.get("Healthcheck") or {}).get("Test") or ()
+    variables = (str(entry).partition("=")[2] for entry in config.get("Env") or ())
+    return Confidential.of(
+        (command_of(body), tuple(map(str, test[1:]))),
+        (*variables, *map(str, (log.get("Config") or {}).values())),
+        (mount.get(key) for mount in body.get("Mounts") or () for key in ("Source", "Destination")),
+    )
 
 
 def _published(port: int | str, protocol: str, host_ip: str | None, host_port: int | str) -> PublishedPort:

@@ -1,9 +1,11 @@
-"""Shortens Docker's nested error messages to their cause, and adds hints for common ones."""
+"""Shortens Docker's nested error messages to their cause, removes passwords, and adds hints for common causes."""
 
 from __future__ import annotations
 
 import re
 from typing import Final
+
+from gary.runtime.redaction import Confidential
 
 CHARACTERS_MAX: Final = 220
 """Maximum length of a shortened error, so that it still fits into a replica's status message with a prefix."""
@@ -47,11 +49,13 @@ _CAUSES: Final = (
 )
 
 
-def shorten_error(error: str) -> str:
+def shorten_error(error: str, confidential: Confidential | None = None) -> str:
     """Reduce an engine error to one line with its cause, plus a hint if the cause is a known one.
 
-    An unknown cause keeps the engine's wording, without the prefixes that each layer of the engine adds.
+    An unknown cause keeps the engine's wording, without the prefixes that each layer of the engine adds. Pass what is
+    ``confidential`` wherever the engine may quote a container's settings.
     """
+    error = (confidential or Confidential()).removed_from(error)
     message = _cut(" ".join(error.split()), _READ_CHARACTERS_MAX)
     for pattern, template in _CAUSES:
         if found := re.search(pattern, message):

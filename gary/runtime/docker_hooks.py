@@ -15,21 +15,24 @@ from gary.engine.containers import ContainerApi, Exec
 from gary.engine.threads import EngineThreads
 from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
+from gary.runtime.redaction import Confidential
 
 
 async def run(connection: Connection, container_id: str, bodies: Sequence[Json], limit_s: float) -> str:
     """Run hook commands in order until one fails. Return its error message, or an empty string if all succeed."""
     engine = ContainerApi(connection.url, container_id)
+    variables = (entry.partition("=")[2] for body in bodies for entry in body["Env"])
+    confidential = Confidential.of((body["Cmd"] for body in bodies), variables)
     try:
         async with asyncio.timeout(limit_s):
             with closing(EngineThreads(engine, 1)) as threads, connection.translated():
                 for body in bodies:
                     if code := await threads.run(_exit_code, engine, body, limit_s, connection.is_podman):
-                        return f"{body['Cmd'][0][:64]} exited with code {code}"
+                        return f"{confidential.removed_from(body['Cmd'][0])[:64]} exited with code {code}"
     except TimeoutError:
         return f"the hook timed out after {limit_s:g} s"
     except Refused as error:
-        return shorten_error(error.detail)
+        return shorten_error(error.detail, confidential)
     return ""
 
 

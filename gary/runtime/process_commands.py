@@ -18,6 +18,7 @@ from gary.memory_protection import unprotected
 from gary.runtime.base import unread_reason
 from gary.runtime.errors import PortTaken, StartRefused
 from gary.runtime.linux_processes import MARKER
+from gary.runtime.redaction import Confidential
 from gary.spec import Port, Service
 
 SHELL: Final = "/bin/sh"
@@ -90,7 +91,8 @@ def program_of(service: Service) -> Program:
     environment = {"PATH": SEARCH_PATH, "HOME": home, **dict(service.environment)}
     found = shutil.which(os.path.join(directory, argv[0]) if "/" in argv[0] else argv[0], path=environment["PATH"])  # noqa: PTH118
     if found is None:
-        raise StartRefused(f"cannot find the program {argv[0]!r} on this host")
+        program = Confidential.of_service(service).removed_from(argv[0])
+        raise StartRefused(f"cannot find the program {program!r} on this host")
     return Program((found, *argv[1:]), directory, as_user, environment)
 
 

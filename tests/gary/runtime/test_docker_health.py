@@ -9,6 +9,7 @@ import pytest
 
 from gary.runtime import docker_health
 from gary.runtime.base import Health
+from gary.runtime.redaction import Confidential
 
 
 def unhealthy(streak: int, checks: Sequence[tuple[int, int]], output: str = "") -> dict[str, Any]:
@@ -45,6 +46,6 @@ def test_the_health_after_a_pause_follows_from_the_checks(
 
 
 def test_the_reason_is_the_end_of_a_long_check_output() -> None:
-    reason = docker_health.failure(unhealthy(2, [(11, 1)], "progress\n" * 400 + "connection refused\n"))
+    reason = docker_health.failure(unhealthy(2, [(11, 1)], "progress\n" * 400 + "connection refused\n"), Confidential())
     assert reason.endswith("connection refused")
     assert len(reason) < 600
