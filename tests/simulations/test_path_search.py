@@ -79,7 +79,7 @@ def test_a_search_cannot_measure_the_exact_size_of_a_file() -> None:
 @pytest.mark.parametrize("releases", [("0.14.0", "", ""), ("", "0.14.0", "0.14.0")])
 def test_a_deploy_in_a_mixed_cluster_starts_on_the_host_with_data(releases: tuple[str, ...]) -> None:
     cluster = cluster_with(*releases)
-    for host, content_hash in zip(cluster.hosts, ("tree:1", EMPTY, "tree:rows"), strict=True):
+    for host, content_hash in zip(cluster.hosts, (EMPTY, "tree:1", "tree:rows"), strict=True):
         host.files.own[DATA] = content_hash
     deploy(cluster, shop(beside("tree:1")))
     assert home(cluster) is cluster.hosts[2]
