@@ -45,6 +45,7 @@ class Hosts:
     - ``client_node``: the host on which the user ran the command, if known.
     - ``have_homes``: some hosts have data of an earlier deployment with this name, and will report its slots.
     - ``other_rooms``: the last known capacity, if any, of hosts that are unreachable or have not advertised yet.
+    - ``allows_new_data``: the user lets services start without data that other hosts have.
     """
 
     rooms: Mapping[NodeId, AvailableResources]
@@ -53,9 +54,16 @@ class Hosts:
     client_node: NodeId = ""
     have_homes: bool = False
     other_rooms: Mapping[NodeId, AvailableResources | None] = field(default_factory=dict)
+    allows_new_data: bool = False
 
     def named(self, nodes: Sequence[NodeId]) -> str:
         return listed(sorted(map(self.name, nodes)))
+
+    def check_may_start_without(self, application: str, cause: str, fix: str) -> None:
+        """Raise ``CommandError`` unless new data is allowed. ``fix`` says how to use the data that ``cause`` names."""
+        if not self.allows_new_data:
+            hint = f"to use that data, {fix}; to start without it, add --new-data, which deletes nothing"
+            raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {application}: {cause}", hint)
 
 
 @dataclass(slots=True)
@@ -343,23 +351,20 @@ def _check_one_choice(
     path, users = shown_path(mount.beside), set(_nodes_writing(state, mount, plan.homes))
     if having.isdisjoint(users):
         cause = f"{mount.source} has files on {hosts.named(sorted(other))}, but {services[0].name} would run elsewhere"
-        hint = (
-            f"to use them as {path}, let it run there or copy them to its host; to start without them, rename that "
-            "directory"
-        )
-    else:
-        # On the host of the deploy, Compose would have used the user's own directory.
-        unused = (other | having & {hosts.client_node}) - users
-        rooms = (room for node, room in hosts.rooms.items() if node in unused)
-        rivals = [room.node for room in rooms if all(is_suitable(s, room, is_running_there=True) for s in services)]
-        if not rivals or {service.name for service in services}.isdisjoint(map(service_of, ranked)):
-            return
+        hosts.check_may_start_without(state.spec.name, cause, "let it run there, or copy the files to its host")
+        return
+    # On the host of the deploy, Compose would have used the user's own directory.
+    unused = (other | having & {hosts.client_node}) - users
+    rooms = (room for node, room in hosts.rooms.items() if node in unused)
+    rivals = [room.node for room in rooms if all(is_suitable(s, room, is_running_there=True) for s in services)]
+    if rivals and not {service.name for service in services}.isdisjoint(map(service_of, ranked)):
         cause = f"{hosts.named([*rivals, *having & users])} have files at {path}, which may differ"
         hint = (
             f"choose one with the constraint 'node.hostname == HOST' in deploy.placement of {services[0].name}, which "
-            "you can remove after that deploy; or add ':ro' if the service only reads them"
+            "you can remove after that deploy; if it only reads there, add ':ro'; if all hosts share the files, list "
+            "the path in x-gary.same_everywhere"
         )
-    raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {state.spec.name}: {cause}", hint)
+        raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {state.spec.name}: {cause}", hint)
 
 
 def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
