@@ -47,6 +47,7 @@ def test_the_plan_warns_if_there_is_no_data_to_cover(db, top, declared, expected
         ("", ["/data"], ""),
         ("tmpfs: /data", ["/data"], "it has no volume"),
         ("volumes: ['/var/run/docker.sock:/docker.sock']", [], "it has no volume"),
+        ("volumes: ['/srv/settings:/settings:ro']", [], "it has no volume"),
         ("volumes: [/data]", [], ""),
         ("volumes: ['data:/data']", [], ""),
         ("volumes: ['/etc/letsencrypt:/data']", [], ""),

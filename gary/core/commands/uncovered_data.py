@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from posixpath import normpath
 
 from gary.core.deployments.data.data_mounts import data_mounts
+from gary.core.deployments.data.volume_locations import overlaps
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
@@ -22,8 +23,9 @@ def check_replicated_data(state: State, spec: Spec, declared: Mapping[str, Seque
     ``spec`` is the client's. ``declared``: the volumes of each service's image, if an engine has reported them. A dry
     run pulls no image, so it accepts an unknown one.
     """
+    written = [source for service in spec.services for source in sources(service)]
     for service in spec.services:
-        if not service.replicate or sources(service) or sources(service, read_only=True):
+        if not service.replicate or overlaps((*sources(service), *sources(service, read_only=True)), written):
             continue
         has_data = _has_anonymous_data(state, service, declared.get(service.name))
         if has_data is False:
