@@ -99,7 +99,7 @@ class SnapshotStores:
         self.hanging: set[Host] = set()
         self.is_quiet = False
         self.changed_bytes = CHANGED_BYTES
-        self.full_pull_s = FULL_PULL_S
+        self.full_pull_s, self.incremental_pull_s = FULL_PULL_S, INCREMENTAL_PULL_S
         self._interrupted: dict[SimulatedStore, tuple[object, int]] = {}
         """What each store's last pull was for, if it was interrupted, and how many steps it had taken."""
         self._aborted: set[tuple[Host, int, str]] = set()
@@ -333,7 +333,7 @@ class SnapshotStores:
         if request.parent:
             _snapshot(store, request.parent)
         sent = [(source, request.store, name) for name in (request.name, request.parent)]
-        steps = round((INCREMENTAL_PULL_S if request.parent else self.full_pull_s) / STEP_S)
+        steps = round((self.incremental_pull_s if request.parent else self.full_pull_s) / STEP_S)
         subject = host.life, source, request.name, request.parent
         interrupted, step = self._interrupted.pop(store, (None, 0))
         step = step if interrupted == subject else 0
