@@ -22,7 +22,7 @@ VALUE_BYTES_MAX: Final = 500 * 1024
 def secret(name: str, value: bytes) -> Spec:
     """Return the spec to deploy to store an external secret.
 
-    It has a resilience of 1, so that no unrelated node stores a copy as a witness.
+    It has a resilience of 1, so that no unrelated node stores a copy as a witness while an application uses it.
     """
     return Spec(PREFIX + name, (), resilience=1, value=Payload.of(value))
 

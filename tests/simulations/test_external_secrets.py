@@ -18,7 +18,7 @@ from gary.spec import FailureAction, File, FileKind, Payload, Service, Spec, Upd
 from gary.spec.external import VALUE_BYTES_MAX, secret
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, settled
+from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, replace_with_release, settled
 
 pytestmark = pytest.mark.long
 
@@ -160,7 +160,7 @@ def test_a_secret_in_use_survives_restarts_and_epochs(seed: int) -> None:
     cluster.answer(first, "remove", {"app": "blog"})
     settled(cluster, app(3))
     cluster.run(60.0)
-    assert len(holders(cluster, DOCUMENT)) == 1
+    assert len(holders(cluster, DOCUMENT)) == 3
     cluster.answer(first, "remove", {"app": DOCUMENT})
     assert cluster.run_until(lambda: not holders(cluster, DOCUMENT), 30.0)
 
@@ -237,6 +237,40 @@ def test_a_secret_outlives_holders_that_leave_or_die() -> None:
     rest = [host for host in cluster.hosts if host not in (leaving, dying)]
     assert cluster.run_until(lambda: values(cluster, rest) == [b"second"] * 3, 120.0)
     assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == {host.name for host in rest}, 30.0)
+
+
+@pytest.mark.parametrize("former_users", [(), (replace(app(1, files=(FILE,)), resilience=1),)])
+def test_an_unused_secret_survives_the_loss_of_any_two_nodes(former_users: tuple[Spec, ...]) -> None:
+    cluster = cluster_of(7, 1)
+    assert len(put(cluster, b"first")["durable_on"]) == 3
+    for spec in former_users:
+        settled(cluster, spec, cluster.hosts[-1])
+        assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == holders(cluster, "shop"), 120.0)
+        assert len(holders(cluster, DOCUMENT)) == 1
+        cluster.answer(cluster.hosts[-1], "remove", {"app": spec.name})
+    cluster.run(60.0)
+    for _ in range(2):
+        *lost, _ = stored = [host for host in cluster.live() if host.name in holders(cluster, DOCUMENT)]
+        assert len(stored) == 3
+        for host in lost:
+            cluster.kill(host)
+        cluster.run(90.0)
+    settled(cluster, SHOP, cluster.live()[0])
+    assert values(cluster) == [b"first"] * 3
+
+
+def test_an_unused_secret_from_an_older_release_gets_its_copies_when_the_last_node_is_upgraded() -> None:
+    cluster = cluster_of(4, 1)
+    for host in cluster.hosts:
+        replace_with_release(cluster, host, "0.16.0")
+    cluster.run(10.0)
+    put(cluster, b"first")
+    for host in cluster.hosts:
+        for _ in range(6):
+            cluster.run(10.0)
+            assert sum(len(each.agent.deployments) for each in cluster.hosts if each.agent) == 1
+        replace_with_release(cluster, host, "")
+    assert cluster.run_until(lambda: len(holders(cluster, DOCUMENT)) == 3, 60.0)
 
 
 @pytest.mark.parametrize("former_users", [(), (SHOP,)])

@@ -45,6 +45,7 @@ class Scene:
         self.first, self.second, self.third, self.outside = cluster.hosts
         put(cluster, b"first")
         settled(cluster, on(self.first, "shop"), self.first)
+        assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == {self.first.name}, 60.0)
         self.grant(DOCUMENT, BOB)
         self.origin = self.run(BOB, self.outside, ops.SECRET, {"app": DOCUMENT})["origin"]
 

@@ -40,6 +40,7 @@ from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
 from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
 from gary.reasons import ReasonCode
 from gary.spec import Mode, is_choosy
+from gary.spec.limits import RESILIENCE_DEFAULT
 
 RUNS_ELSEWHERE = "the replica runs on another node"
 FAILED_NODES_MAX = 2
@@ -363,8 +364,13 @@ def staying_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
 
 
 def resilience(state: State, view: ClusterView) -> int:
-    """Return how many nodes should store the deployment's document: the spec's number, limited to the usable nodes."""
+    """Return how many nodes should store the deployment's document, limited to the usable nodes.
+
+    That is the spec's number, except for an unused external secret. The members of its users store one that is in use.
+    """
     staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind | view.unwritable)
+    if view.keeps_unused_secret and all(state.is_gone(guest.node) for guest in state.guests):
+        return min(RESILIENCE_DEFAULT, staying)
     return 0 if state.spec is None else min(state.spec.resilience, staying)
 
 
@@ -372,9 +378,9 @@ def depends_on_all_nodes(state: State, alive: BootEpochs) -> bool:
     """Whether the deployment must be evaluated when any node joins or leaves the cluster, even a non-member.
 
     This is the case if a service is global or selects the nodes that publish its ports, or if the cluster is so small
-    that its size limits the number of members.
+    that its size limits the number of members. The members of an external secret also depend on the nodes' versions.
     """
-    few = state.spec is not None and len(alive) <= 2 * state.spec.resilience
+    few = state.spec is not None and (state.value is not None or len(alive) <= 2 * state.spec.resilience)
     return few or any(service.mode is Mode.GLOBAL or service.entries for service in state.services.values())
 
 

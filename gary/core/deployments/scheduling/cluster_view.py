@@ -48,6 +48,7 @@ class ClusterView:
     - ``overloads``: the same for what a host has run out of.
     - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
     - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
+    - ``keeps_unused_secret``: the deployment is an external secret, and all live nodes would stay its witnesses.
     """
 
     node: NodeId
@@ -70,6 +71,7 @@ class ClusterView:
     answering: frozenset[NodeId] = frozenset()
     unwatched: frozenset[NodeId] = frozenset()
     zones: Zones = field(default=NO_ZONES, compare=False, repr=False)
+    keeps_unused_secret: bool = False
 
     @property
     def unwritable(self) -> frozenset[NodeId]:
