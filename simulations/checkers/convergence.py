@@ -10,6 +10,7 @@ from gary.core.deployments.documents.state import Promise, PromiseState, Role, S
 from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
+from gary.spec.limits import RESILIENCE_DEFAULT
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.documents import active_groups, active_promises, is_former_member
@@ -130,11 +131,13 @@ class Members(Checker):
             promisers = {p.node for p in state.promises if p.state is not PromiseState.WITHDRAWN}
             runners = {node for node in promisers if not is_former_member(state, node)}
             runners.update(_group_nodes(state))
+            resilience = state.spec.resilience
             if state.spec.value is not None:
                 runners = {host.node for host in hosts if host.name in states and _uses(host, state.name)}
-            needed = max(len(live.keys() & runners), min(state.spec.resilience, len(live)))
+                resilience = resilience if runners or has_releases else RESILIENCE_DEFAULT
+            needed = max(len(live.keys() & runners), min(resilience, len(live)))
             stored_in = Counter(zones[name] for name in states)
-            must_spread = state.spec.resilience > 1 and has_zones
+            must_spread = resilience > 1 and has_zones
             is_tolerated = False
             if must_spread and has_releases:  # Older agents ignore zones when they decide which witness leaves.
                 since_s = self._first_seen_s.setdefault((state.name, *states), cluster.clock.now)
