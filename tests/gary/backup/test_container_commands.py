@@ -48,7 +48,7 @@ async def command(output: bytes, code: int, received: Sink | None = None) -> Asy
         writer.close()
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        yield ContainerCommand(f"tcp://127.0.0.1:{server.sockets[0].getsockname()[1]}", "db", ("tool",))
+        yield ContainerCommand(f"tcp://127.0.0.1:{server.sockets[0].getsockname()[1]}", "db", ("tool", "-phunter2"))
 
 
 def source(data: bytes) -> asyncio.StreamReader:
@@ -70,6 +70,7 @@ async def test_a_dump_is_the_standard_output_alone() -> None:
     [
         (frame(1, b"half") + frame(2, b"connection lost\n"), 2, "exited with code 2: connection lost"),
         (frame(1, b"half a dump")[:-3], 0, "cut off"),
+        (frame(2, b"unknown option -phunter2"), 2, r"unknown option \*\*\*$"),
         (frame(2, b"usage"), 0, "printed nothing"),
     ],
 )
