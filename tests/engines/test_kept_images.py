@@ -92,6 +92,4 @@ def test_a_running_image_that_one_host_has_built_is_kept_and_copied(
     deploy_keeping(hosts, first, owner, file)
     assert images_running(both) == [old] * 2
     plan = hosts.deploy(first, file, "--dry-run")
-    assert ("moved_tags" in plan, plan["changes"][0]["action"]) == (
-        (True, "replace") if fate == "rebuilt" else (False, "keep")
-    )
+    assert ("moved_tags" in plan, plan["changes"][0]["action"]) == (False, "replace" if fate == "rebuilt" else "keep")

@@ -48,7 +48,7 @@ def test_a_moved_tag_of_a_service_with_data_is_reported_and_followed(dry_run: bo
     cluster, old, new = with_moved_tag(shop())
     answer = deploy(cluster, cluster.hosts[0], shop("1"), dry_run=dry_run)
     moved = {"service": "db", "image": "img", "from": old.identity, "to": new.identity, "pull_policy_keeps": True}
-    assert answer["moved_tags"] == [moved]
+    assert answer["moved_tags"] == [{**moved, "from_digest": old.digest}]
     assert (old if dry_run else new).variants[0].id in images_running(cluster)
 
 
@@ -153,7 +153,9 @@ def test_an_image_that_only_another_nodes_engine_has_runs_everywhere_although_it
     assert runs(cluster, 3)
     assert images_running(cluster) == [old.variants[0].id] * 3
     assert not cluster.counters["images_pulled"]
-    assert deploy(cluster, first, spec, dry_run=True)["moved_tags"][0]["to"] == new.identity
+    plan = deploy(cluster, first, spec, dry_run=True)
+    assert actions(plan) == {"web": "replace"}
+    assert [row["to"] for row in plan.get("moved_tags", ())] == ([] if origin is Origin.LOCAL else [new.identity])
 
 
 @pytest.mark.long

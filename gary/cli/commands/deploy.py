@@ -155,7 +155,8 @@ def deploy(
     for each path (default: 1g).
 
     If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
-    or with --yes, it uses the new image and prints a warning.
+    it refuses. --keep-image keeps the old image, and --yes takes the new one. To choose for good, set the service's
+    pull_policy to 'missing' or 'always'.
 
     A note appears only when its cause is new, and the build log only if the build fails. --verbose shows the log, where
     the deployment is saved, and what the loss of a node does to each service.

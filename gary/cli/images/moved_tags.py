@@ -1,4 +1,4 @@
-"""Warn or ask before a moved tag gives a service with data another image, and read ``--keep-image``."""
+"""Ask or refuse before a moved tag gives a service with data another image, and read ``--keep-image``."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import ask_yes_or_no, is_interactive, print_stderr
 from gary.compose import Application
 from gary.core.client.local_artifacts import LocalArtifacts, RunningImage, TagsMoved
+from gary.errors import CommandError, ErrorCode
 from gary.identity import normalized_name
 from gary.shell_commands import shell_command
-from gary.spec import Spec
+from gary.spec import PullPolicy, Spec
 
 
 def images_to_keep(spec: Spec, services: Iterable[str]) -> dict[str, RunningImage | None]:
@@ -33,32 +34,37 @@ def deploy_checking_tags(
     dry_run: bool,
     yes: bool,
 ) -> Answer:
-    """Call ``deploy``, and return its answer with a warning for each moved tag that the user was not asked about.
+    """Call ``deploy`` once the user has chosen the image for each moved tag. Raises ``CommandError`` if nobody can.
 
-    To ask, the deploy ends before it has changed anything, and is repeated with the user's choice.
+    ``--yes`` and ``pull_policy: always`` choose the new image. To ask, the deploy ends before it has changed anything,
+    and is repeated with the user's choice. A dry run lists the tags that need a choice.
     """
     built = {build.image for build in application.builds}
-    watched = frozenset(service.name for service in application.spec.services if service.image not in built)
-    asks = is_interactive() and not (dry_run or yes)
-    artifacts = replace(artifacts, unconfirmed=watched if asks else frozenset())
+    pulled = {service.name: service for service in application.spec.services if service.image not in built}
+    undecided = frozenset(name for name in pulled if not yes and pulled[name].pull_policy is not PullPolicy.ALWAYS)
+    artifacts = replace(artifacts, unconfirmed=frozenset() if dry_run else undecided)
     while True:
         try:
             answer = deploy(artifacts)
             break
         except TagsMoved as error:
+            if not is_interactive():
+                message = f"cannot deploy {application.spec.name}: {_cause(error.moved)}; nothing was deployed"
+                raise CommandError(ErrorCode.REFUSED, message, _choices(error.moved)) from error
             artifacts = _ask(error.moved, artifacts)
     if "moved_tags" not in answer:
         return answer
-    moved = [row for row in answer["moved_tags"] if row["service"] in watched]
-    first = "" if dry_run else f"run '{shell_command('gary rollback {}', application.spec.name)}', and then "
-    warnings = [] if asks else [_warning(rows, first) for rows in _by_image(moved)]
-    return {**answer, "moved_tags": moved, "warnings": [*warnings, *answer.get("warnings", ())]}
+    answer = {**answer, "moved_tags": [row for row in answer["moved_tags"] if row["service"] in pulled]}
+    if dry_run and (moved := [row for row in answer["moved_tags"] if row["service"] in undecided]):
+        warning = f"the deploy will ask, or refuse without a terminal: {_cause(moved)}; {_choices(moved)}"
+        return {**answer, "warnings": [warning, *answer.get("warnings", ())]}
+    return answer
 
 
 def _ask(moved: Sequence[Answer], artifacts: LocalArtifacts) -> LocalArtifacts:
     kept = dict(artifacts.kept)
     for rows in _by_image(moved):
-        print_stderr(f"warning: {_warning(rows)}")
+        print_stderr(f"{_cause(rows)}; {_choices(rows)}")
         services = ", ".join(_services(rows))
         if not ask_yes_or_no(f"Use the new image for {services}? 'No' keeps the old one and deploys the rest."):
             kept |= dict.fromkeys(_services(rows))
@@ -74,11 +80,27 @@ def _services(rows: Sequence[Answer]) -> list[str]:
     return [row["service"] for row in rows]
 
 
-def _warning(rows: Sequence[Answer], first_step: str = "") -> str:
-    image, services = rows[0]["image"], _services(rows)
-    flags = " ".join(shell_command("--keep-image {}", service) for service in services)
-    lasting = " or with 'pull_policy: missing' in the file" if all(row["pull_policy_keeps"] for row in rows) else ""
-    return (
-        f"the tag {image} has moved to another image ({rows[0]['to']}), which may be unable to open the data of "
-        f"{', '.join(services)}; to stay on the old image, {first_step}deploy with '{flags}'{lasting}"
+def _cause(moved: Sequence[Answer]) -> str:
+    return "; ".join(
+        f"the tag {rows[0]['image']} has moved to another image ({rows[0]['to']}), which may be unable to open the "
+        f"data of {', '.join(_services(rows))}"
+        for rows in _by_image(moved)
     )
+
+
+def _choices(moved: Sequence[Answer]) -> str:
+    flags = " ".join(shell_command("--keep-image {}", service) for service in _services(moved))
+    settings = dict.fromkeys(map(_keeping_setting, moved))
+    return (
+        f"to keep the old image, set {' and '.join(settings)} in the file, or add '{flags}' for this deploy; "
+        "to take each new image, set 'pull_policy: always', or add '--yes' for this deploy"
+    )
+
+
+def _keeping_setting(row: Answer) -> str:
+    """``pull_policy: missing`` does not keep the old image once this machine has pulled the new one."""
+    if row["pull_policy_keeps"]:
+        return "'pull_policy: missing'"
+    if digest := row.get("from_digest"):
+        return f"'image: {row['image']}@{digest}'"
+    return f"the old version instead of {row['image']}"

@@ -1,4 +1,4 @@
-"""Tests of how ``gary deploy`` warns and asks about moved tags, and of ``--keep-image``."""
+"""Tests of how ``gary deploy`` refuses and asks about moved tags, and of ``--keep-image``."""
 
 from __future__ import annotations
 
@@ -35,17 +35,36 @@ def steps(commands: PreparedCommands) -> list[tuple[str, object]]:
     return [(op, arguments.get("kept")) for op, arguments in commands.asked if op in ("resolve", "deploy")]
 
 
-@pytest.mark.parametrize("flag", ["--detach", "--dry-run"])
-def test_without_a_terminal_the_deploy_goes_on_with_a_warning(
-    agent: AgentDouble, commands: PreparedCommands, file: Path, flag: str
+@pytest.mark.parametrize(
+    ("row", "setting"),
+    [
+        (MOVED, "'pull_policy: missing'"),
+        (MOVED | {"pull_policy_keeps": False, "from_digest": "sha256:00"}, "'image: postgres@sha256:00'"),
+        (MOVED | {"pull_policy_keeps": False}, "the old version instead of postgres"),
+    ],
+)
+def test_without_a_terminal_nothing_is_deployed_and_the_error_says_how_to_choose(
+    agent: AgentDouble, commands: PreparedCommands, file: Path, row: dict[str, object], setting: str
 ) -> None:
-    result = gary(agent, "deploy", file, flag)
-    assert (result.exit_code, steps(commands)) == (0, [("resolve", None), ("deploy", None)])
-    assert "warning: the tag postgres has moved to another image (111111111111)" in result.stderr
-    assert "deploy with '--keep-image db' or with 'pull_policy: missing' in the file" in result.stderr
-    assert ("rollback shop'" in result.stderr) is (flag == "--detach")
+    commands.answers["resolve"] = [{"services": {}, "moved_tags": [row]}]
+    result = gary(agent, "deploy", file, "--detach")
+    assert (result.exit_code, steps(commands)) == (5, [("resolve", None)])
+    assert "the tag postgres has moved to another image (111111111111)" in result.stderr
+    assert f"set {setting} in the file, or add '--keep-image db'" in result.stderr
+    assert "set 'pull_policy: always', or add '--yes'" in result.stderr
+
+
+@pytest.mark.parametrize(("policy", "flag"), [("always", "--detach"), ("daily", "--detach"), ("missing", "-dy")])
+def test_the_file_or_a_flag_can_choose_the_new_image(agent: AgentDouble, file: Path, policy: str, flag: str) -> None:
+    file.write_text(f"name: shop\nservices:\n  db: {{image: postgres, pull_policy: {policy}}}\n")
     answer = json.loads(gary(agent, "deploy", file, flag, "--json").stdout)
-    assert (answer["moved_tags"], len(answer["warnings"])) == ([MOVED], 1)
+    assert (answer["moved_tags"], answer.get("warnings", [])) == ([MOVED], [])
+
+
+def test_a_dry_run_shows_the_plan_and_that_the_deploy_needs_a_choice(agent: AgentDouble, file: Path) -> None:
+    answer = json.loads(gary(agent, "deploy", file, "--dry-run", "--json").stdout)
+    assert answer["moved_tags"] == [MOVED]
+    assert "will ask, or refuse without a terminal: the tag postgres" in answer["warnings"][0]
 
 
 @pytest.mark.long
@@ -72,7 +91,7 @@ def test_on_a_terminal_the_user_decides_before_anything_is_deployed(
         os.close(keyboard)
         os.close(line)
     assert (result.returncode, steps(commands)) == (code, asked)
-    assert (shown.count(b"warning: the tag postgres"), b"[y/N]" in shown) == (1, bool(keys))
+    assert (shown.count(b"(111111111111)"), b"[y/N]" in shown) == (flag != "-dy", bool(keys))
 
 
 def test_an_image_that_the_file_builds_is_no_moved_tag(agent: AgentDouble, file: Path) -> None:

@@ -9,7 +9,7 @@ from gary.core.commands.command import Json
 from gary.core.commands.images.tags import ResolvedImage
 from gary.core.deployments.documents.state import State
 from gary.identity import service_of
-from gary.spec import MountType, Service, sources
+from gary.spec import MountType, Origin, Service, sources
 from gary.spec.host_data import is_system_path
 from gary.spec.pinning import has_same_image_name, is_same_image
 
@@ -21,10 +21,13 @@ def moved_tag(state: State, service: Service, resolved: ResolvedImage) -> Json |
         return None
     if not (resolved.has_moved if before.pin is None else not is_same_image(before.pin, pin)):
         return None
+    if pin.origin is Origin.LOCAL and (before.pin is None or before.pin.origin is Origin.LOCAL):
+        return None  # The user has built it, although the file has no ``build``.
     return {
         "service": service.name,
         "image": service.image,
         "from": "" if before.pin is None else before.pin.identity,
+        "from_digest": "" if before.pin is None else before.pin.digest,
         "to": pin.identity,
         "pull_policy_keeps": resolved.pull_policy_keeps,
     }
