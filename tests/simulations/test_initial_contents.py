@@ -218,12 +218,12 @@ def test_a_file_follows_the_users_copy_until_the_service_changes_it() -> None:
 @pytest.mark.parametrize("read_only", [False, True])
 def test_a_mount_deployed_as_a_host_path_stays_a_host_path_until_its_service_changes(read_only: bool) -> None:
     cluster = cluster_with_data(*["tree:rows"] * 4)
-    deploy(cluster, app(2, mounts=(replace(HOST_MOUNT, read_only=read_only),)))
     mounts, partition = (replace(beside("tree:1"), read_only=read_only),), Partition("heal" if read_only else "hold")
+    deploy(cluster, app(4, mounts=(replace(HOST_MOUNT, read_only=read_only),), partition=partition))
     places = cluster.running()
-    answer = deploy(cluster, app(2, mounts=mounts, partition=partition))
+    answer = deploy(cluster, app(4, mounts=mounts, partition=partition))
     assert (answer["generation"], answer["host_paths"]) == (1, ["data"])
-    assert "host_paths" not in deploy(cluster, app(2, mounts=mounts, partition=partition, user="1"))
+    assert "host_paths" not in deploy(cluster, app(4, mounts=mounts, partition=partition, user="1"))
     assert cluster.running() == places
     assert on_disks(cluster) == [{DATA: "tree:rows"}] * 4
 
