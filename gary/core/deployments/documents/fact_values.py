@@ -203,6 +203,17 @@ def read_promise(key: str, raw: bytes) -> Promise:
     )
 
 
+def later_fields(promise: Promise) -> list[Any]:
+    """Return the fields that follow a promise's reason. A reader keeps those that it does not know."""
+    return [
+        *([ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
+        *([RESERVED] if promise.is_reserved else ()),
+        *([STOPPED] if promise.is_stopped else ()),
+        *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
+        *(unpack(promise.further) if promise.further else ()),
+    ]
+
+
 def read_home(key: str, raw: bytes) -> Home:
     node, _, slot = key.partition("/")
     turn, since, sources, host, *_ = unpack(raw)
