@@ -201,7 +201,8 @@ def _hosts(here: CommandedNode, id: DeploymentId, command: Command) -> Hosts:
     have_homes = bool(cluster.owners(id) or here.retained_data.of(id))
     others = {node: cluster.room(node) for node in (*cluster.alive, *cluster.away()) if node not in rooms}
     client_node = "" if command.operator else here.node
-    return Hosts(rooms, cluster.display_name, cluster.away(), client_node, have_homes, others)
+    allows_new_data = command.has_flag("new_data")
+    return Hosts(rooms, cluster.display_name, cluster.away(), client_node, have_homes, others, allows_new_data)
 
 
 def max_rooms(here: CommandedNode, state: State | None) -> list[AvailableResources]:
