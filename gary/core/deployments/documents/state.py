@@ -48,6 +48,7 @@ from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
+from gary.spec.restarts import is_restarted_since
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -92,6 +93,7 @@ class Promise:
     volumes, the slot waits for this node if it goes down. ``exposed``: the container's ports, if a proxy may need
     them. ``is_stopped``: the slot was stopped or scaled down, and its anonymous volumes are on this node.
     ``is_unwritten``: the node has seen that the service writes no files to them (see ``anonymous_volumes``).
+    ``old_run``: the run of the container that a restart or a stop ends (see ``kept_containers``).
     """
 
     node: NodeId
@@ -110,6 +112,7 @@ class Promise:
     exposed: tuple[str, ...] = ()
     is_stopped: bool = False
     is_unwritten: bool = False
+    old_run: str = ""
 
     @property
     def reason_code(self) -> ReasonCode:
@@ -685,11 +688,12 @@ class State:
 
     @cached_property
     def _current_versions(self) -> frozenset[tuple[Generation, str]]:
-        """The (generation, service) pairs whose containers match the current spec."""
+        """The (generation, service) pairs whose containers match the current spec, and need no restart."""
         if self.effective is None:
             return frozenset()
         wanted = {name: self.fingerprints[self.effective, name] for name in self.services}
-        return frozenset(key for key, fingerprint in self.fingerprints.items() if fingerprint == wanted.get(key[1]))
+        alike = (key for key, fingerprint in self.fingerprints.items() if fingerprint == wanted.get(key[1]))
+        return frozenset(key for key in alike if not is_restarted_since(self._versions[key], self.services[key[1]]))
 
     def promise(self, node: NodeId, slot: Slot) -> Promise | None:
         return self._by_place.get((node, slot))
@@ -728,6 +732,9 @@ class State:
         """
         status = self.last_terminal_statuses.get(slot)
         if status is None or self.effective is None or status.reason or (self.has_data(slot) and status.node != node):
+            return False
+        ran = self.promise(status.node, slot)
+        if ran is not None and ran.state is not PromiseState.WITHDRAWN and not self.is_current(ran):
             return False
         return status.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
 
