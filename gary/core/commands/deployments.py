@@ -50,6 +50,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
@@ -422,7 +423,8 @@ async def _write(
     if not is_new:
         return await _when_durable(here, deployment, deployment.document.replica.heads()[0], planned, command)
     check_not_expelled(here)
-    generation = Generation(state.effective.instance, next_clock(here.clock.wall_s(), state.clock), here.node)
+    clock = clock_for(command.operation.name, state, here.clock.wall_s())
+    generation = Generation(state.effective.instance, clock, here.node)
     unable = deployment.unable_to_read(specs.needed_format(spec))
     if unable:
         names = sorted(map(here.cluster.display_name, unable))

@@ -13,7 +13,7 @@ from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.command import Command, Json, LocalResponder, deployment_name
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, find_deployment, may_be_held
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.preconditions import is_peer, not_held
+from gary.core.commands.preconditions import is_peer, not_held, wait_for_sync
 from gary.core.deployments.deployment import Deployment
 from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.core.tasks import TASKS_MAX, Future
@@ -25,6 +25,7 @@ POLL_S = 0.1
 _DEPLOYMENT_ID = Field("deployment", text(512))
 _ALWAYS_LOADED = (ops.VERSION, ops.CONTENT_HOLDINGS)
 """Failover must not wait for an import, and an agent that cannot load code must still tell its version."""
+_NEED_NEWEST_DOCUMENT = (ops.SCALE, ops.RESTART, ops.STOP, ops.START, ops.ROLLBACK, ops.RUN, ops.RESOLVE_RUN)
 
 
 def module_of(handler: str) -> str:
@@ -73,6 +74,8 @@ class Commands:
             check_applies(command, deployment.state.drill)
         arguments = {**command.arguments, **_valid(operation.fields, command.arguments)}
         command = replace(command, arguments=arguments)
+        if deployment is not None and operation in _NEED_NEWEST_DOCUMENT:
+            await wait_for_sync(self._node, deployment)
         work = self.load(name)(self._node, command, *(() if deployment is None else (deployment,)))
         return await (self._node.tasks.shield(work) if Trait.UNINTERRUPTIBLE in operation.traits else work)
 

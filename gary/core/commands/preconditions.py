@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.document_sync import BOOT_GRACE_S
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 
 FIRST_LISTING_WAIT_S = 2.0
+SYNC_WAIT_S = 2 * BOOT_GRACE_S
 _POLL_S = 0.1
 
 
@@ -38,6 +40,16 @@ async def wait_for_first_listing(here: CommandedNode) -> None:
     engines, until = here.engines, here.clock.now + FIRST_LISTING_WAIT_S
     while any(map(engines.is_awaited, engines.names)) and here.clock.now < until:
         await here.tasks.sleep(_POLL_S)
+
+
+async def wait_for_sync(here: CommandedNode, deployment: Deployment) -> None:
+    """An agent that has just started has not received the members' changes yet. Raises ``CommandError``."""
+    until = here.clock.now + SYNC_WAIT_S
+    while not deployment.replication.is_synced_with_all and here.clock.now < until:
+        await here.tasks.sleep(_POLL_S)
+        if here.deployments.get(deployment.id) is not deployment or deployment.state.is_removed:
+            message = f"{deployment.name} was removed from this node while the node caught up with the others"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "nothing was changed; try again")
 
 
 def engine_trouble(here: CommandedNode, state: State, slot: Slot) -> str:

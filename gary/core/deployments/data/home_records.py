@@ -20,6 +20,7 @@ from gary.core.deployments.data.volume_locations import Location, since_after
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Home, Move, Promise, State
+from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -62,7 +63,8 @@ def record_home(
         if turn or is_released:
             take_home(here, state, draft, slot, written, turn)
         else:
-            draft.settle(Home(node, slot, turn, promise.generation.clock, written, here.cluster.display_name(node)))
+            since = dated(state, promise.generation).clock
+            draft.settle(Home(node, slot, turn, since, written, here.cluster.display_name(node)))
     elif slot in replicated_slots(state):
         return  # Its group's home keeps the record.
     elif home is not None and not is_released:

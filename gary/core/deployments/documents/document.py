@@ -33,6 +33,7 @@ network. The facts are decoded into a ``state.State``.
   memory/<node>/<slot>                   see ``memory_records``; only by <node>
   lineages/<node>                        see ``lineage_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
+  adjustments/<node>/<service>/<setting> see ``adjustment_records``; only by <node>
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   runs/<node>/<slot>                     see ``run_records``; only by <node>
@@ -64,6 +65,7 @@ from gary.core.deployments.data.take_over_records import decode_take_over
 from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
+    ADJUSTMENTS,
     ADOPTIONS,
     BACKUPS,
     BREAKS,
@@ -144,6 +146,7 @@ from gary.core.deployments.documents.state import (
     Role,
     State,
 )
+from gary.core.deployments.generations.adjustment_records import decode_adjustment
 from gary.core.deployments.generations.generation_numbers import decode_numbering
 from gary.core.deployments.generations.history_records import decode_history
 from gary.core.deployments.jobs.run_records import decode_runs
@@ -267,6 +270,7 @@ class Document:
             receives=registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], unpack(raw))),
             groups=registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], unpack(raw))),
             history={record.generation: record for record in history},
+            adjustments=registers(ADJUSTMENTS, lambda key, raw: decode_adjustment(unpack(raw))),
             backups=registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, unpack(raw))),
             restores=registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw))),
             drills=registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw))),

@@ -26,6 +26,7 @@ from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.documents.state import GONE, Role, State
+from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.effects import Alarm, SetAlarm
@@ -498,7 +499,7 @@ class Replication:
         self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known, self._changed_at_s()))
 
     def _changed_at_s(self) -> int:
-        return max((generation.wall_s for generation in self.state.specs), default=0)
+        return max((dated(self.state, generation).wall_s for generation in self.state.specs), default=0)
 
     def node_came(self, node: NodeId, now: float) -> None:
         """Sync with a node that has joined or come back, or ask it for proof if it only claims to have the document."""

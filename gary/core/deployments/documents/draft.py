@@ -23,6 +23,7 @@ from gary.core.deployments.data.take_over_records import TakeOver, encode_take_o
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
+    ADJUSTMENTS,
     ADOPTIONS,
     BACKUPS,
     BREAKABLE,
@@ -96,6 +97,7 @@ from gary.core.deployments.documents.state import (
     TerminalStatus,
     UpdateStatus,
 )
+from gary.core.deployments.generations.adjustment_records import Adjustment, encode_adjustment
 from gary.core.deployments.generations.generation_numbers import encode_numbering
 from gary.core.deployments.generations.history_records import HistoryRecord, encode_history
 from gary.core.deployments.jobs.run_records import RunRecord, encode_runs
@@ -206,6 +208,10 @@ class Draft:
     def record_history(self, record: HistoryRecord) -> None:
         assert record.generation.author == self._node
         self._writes[HISTORY, f"{self._node}/{record.generation}"] = pack(encode_history(record))
+
+    def adjust(self, record: Adjustment) -> None:
+        assert record.generation.author == self._node
+        self._writes[ADJUSTMENTS, f"{self._node}/{record.service}/{record.setting}"] = pack(encode_adjustment(record))
 
     def fix_numbers(self, instance: str, numbers: Mapping[Generation, int]) -> None:
         self._writes[NUMBERS, f"{self._node}/{instance}"] = pack(encode_numbering(numbers))

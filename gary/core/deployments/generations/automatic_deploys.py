@@ -1,13 +1,16 @@
-"""Write the generations that no command writes: a pending deploy, a rollback, and new values of external secrets."""
+"""Write the generations that no command writes: a pending deploy, a merge, a rollback, and new values of secrets."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.pending_deploy import PendingDeploy, unable_to_read
+from gary.core.deployments.generations.adjustments import MERGE, due_merge
 from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
+from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
@@ -44,6 +47,8 @@ class AutomaticDeploys:
         self._due_since: float | None = None
         self._refused: Spec | None = None
         self._objections: Mapping[str, str] = {}
+        self._merged: object = None
+        """What the last search for a merge depended on."""
 
     def apply_pending(self, now: float) -> None:
         state, pending = self._replication.state, self.pending
@@ -62,6 +67,29 @@ class AutomaticDeploys:
         # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
         self._replication.write_local((stored_records.drop_waiting(self._id),))
         self.pending = None
+
+    def merge(self, now: float) -> None:
+        """Apply the commands that the current generation has missed, before any container follows that generation."""
+        state, here = self._replication.state, self._node
+        inputs = state.effective, state.adjustments, state.restores, len(state.specs)
+        if inputs == self._merged or not (state.adjustments or state.restores) or here.is_expelled:
+            return
+        self._merged = inputs
+        if (due := due_merge(state)) is None:
+            return
+        draft, generation = self._replication.document.draft(), self._next_generation(MERGE)
+        add_generation(draft, state, self._view(), generation, due.spec, self._cause(MERGE))
+        for record in due.applied:
+            draft.adjust(replace(record, generation=generation))
+        self._replication.write(draft, now)
+        number = self._replication.state.number(generation)
+        message = f"generation {number} merges the changes of nodes that had not received each other's"
+        here.events.tell("deploy", message, deployment=state.name)
+
+    def _next_generation(self, action: str) -> Generation:
+        state, here = self._replication.state, self._node
+        assert state.effective is not None
+        return Generation(state.effective.instance, clock_for(action, state, here.clock.wall_s()), here.node)
 
     def roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
@@ -117,7 +145,7 @@ class AutomaticDeploys:
         changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
         what, action = ("value of", "secret") if has_new_value else ("list of keys for", "access")
         change = f"the new {what} secret {', '.join(sorted(changed or state.secrets))}"
-        generation = Generation(state.effective.instance, state.clock + 1, here.node)
+        generation = self._next_generation(action)
         try:
             add_generation(draft, state, view, generation, without_used_directories(state, spec), self._cause(action))
         except SpecError as error:

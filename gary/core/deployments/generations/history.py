@@ -9,6 +9,8 @@ from gary import formats
 from gary import spec as specs
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
+from gary.core.deployments.generations.adjustments import COMMANDS, MERGE, adjustments_by
+from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
 from gary.core.deployments.scheduling.assignment import wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -22,14 +24,14 @@ PLACEHOLDERS_KEPT: Final = 50
 ROLLBACKS_KEPT: Final = 3
 CHANGES_MAX: Final = 12
 DETAIL_LENGTH_MAX: Final = 200
-_ADJUSTMENTS: Final = ("scale", "restart", "stop", "start", "access")
+_ADJUSTMENTS: Final = (*COMMANDS, MERGE, "access")
 """The actions that continue the version of the generation before them."""
 
 
 def add_generation(
     draft: Draft, state: State, view: ClusterView, generation: Generation, spec: Spec, cause: Cause
 ) -> None:
-    """Add ``generation`` and its history record to ``draft``. Raises ``SpecError`` if the spec is too large."""
+    """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large."""
     draft.deploy(generation, spec, state.format)
     if state.format < formats.HISTORY:
         return
@@ -38,6 +40,9 @@ def add_generation(
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view)
         ended = Outcome.REPLACED if ended is Outcome.IN_PROGRESS else ended
         draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended))
+    if state.spec is not None:
+        for record in adjustments_by(cause.action, state.spec, spec, command_clock(state, cause.at_s), generation):
+            draft.adjust(record)
 
 
 def _fix_numbers(draft: Draft, state: State, instance: str) -> None:
