@@ -72,19 +72,15 @@ from gary.core.deployments.documents.document_entries import (
     encode_carried,
 )
 from gary.core.deployments.documents.fact_values import (
-    ANONYMOUS_DATA,
     DELETED_ENDPOINT,
-    EXPOSED,
     NOBODY,
     REASON_LENGTH_MAX,
-    RESERVED,
-    STOPPED,
     generation_in,
     is_finished,
     is_nowhere,
+    later_fields,
     pack,
     role_in,
-    unpack,
 )
 from gary.core.deployments.documents.state import (
     Grant,
@@ -255,11 +251,7 @@ class Draft:
                 promise.yielding,
                 list(promise.instead_of),
                 promise.reason[:REASON_LENGTH_MAX],
-                *([ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
-                *([RESERVED] if promise.is_reserved else ()),
-                *([STOPPED] if promise.is_stopped else ()),
-                *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
-                *(unpack(promise.further) if promise.further else ()),
+                *later_fields(promise),
             ]
         )
 
