@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import NotConverged
-from gary.cli.output.cells import rows_of
+from gary.cli.output.cells import as_mapping, rows_of
 from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.core.client.local_artifacts import RunningImage
+from gary.core.commands.node_names import counted
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.shell_commands import shell_command
 from gary.spec import Spec, to_json
@@ -54,9 +55,18 @@ class TakeOver:
         if replicated := [service.name for service in self.spec.services if service.replicate]:
             lines.append(f"     The data of {', '.join(replicated)} first moves into replicated storage.")
             lines.append("     The originals are kept as NAME.before-DATE-ID.")
-        print_stderr(*lines)
+        print_stderr(*lines, *self._left_files())
         if asks:
             confirm("The application is down between steps 2 and 3. Continue?")
+
+    def _left_files(self) -> list[str]:
+        lines = [
+            f"  {each['name']} has {counted(left['count'], 'file')} in: {', '.join(left['paths'])}"
+            for each in rows_of(self.plan, "containers")
+            if (left := as_mapping(each.get("left_files"))).get("count")
+        ]
+        title = "These files are outside the mounts, so they stay in Compose's containers; 'docker cp' can copy them:"
+        return [title, *lines] if lines else []
 
     @contextlib.contextmanager
     def explaining_failure(self) -> Iterator[None]:

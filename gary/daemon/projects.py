@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from gary.core.io.project_requests import (
     AdoptVolumes,
+    FindLayerFiles,
     InspectData,
     InspectedData,
     RemoveNetworks,
@@ -17,7 +18,7 @@ from gary.daemon.io_failures import fails_with
 from gary.data.errors import DataError
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.other_containers import EngineSurvey
+from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.runtime.projects import ProjectRuntime
 
 _handler = fails_with(RuntimeFailure)
@@ -37,6 +38,10 @@ class HostProjects:
     @_handler
     async def survey(self, request: SurveyEngine) -> EngineSurvey:
         return EngineSurvey() if self._runtime is None else await self._runtime.projects().survey()
+
+    @_handler
+    async def layer_files(self, request: FindLayerFiles) -> Mapping[str, LayerFiles]:
+        return {} if self._runtime is None else await self._runtime.projects().layer_files(request.project)
 
     @fails_with(RuntimeFailure, DataError, OSError, describe=_without_path)
     async def inspect_data(self, request: InspectData) -> InspectedData:

@@ -26,10 +26,12 @@ from gary.runtime.docker_volumes import (
     volume_labels,
 )
 from gary.runtime.errors import StartRefused, StopFailed
+from gary.runtime.layer_files import layer_files
 from gary.runtime.other_containers import (
     COMPOSE_PROJECT,
     SWARM_STACK,
     EngineSurvey,
+    LayerFiles,
     OtherContainer,
     OtherVolume,
     parse_container,
@@ -41,6 +43,8 @@ from gary.spec import Mount, MountType, Service
 from gary.transfer.image_identity import source_of
 
 _INSPECTIONS_MAX: Final = 16
+_DELETED: Final = 2
+"""The kind of a change in ``docker diff``."""
 _STOP_MARGIN_S: Final = 120.0
 _POLICY_THAT_STAYS_STOPPED: Final = {"always": "unless-stopped", "on-failure": "no"}
 """The restart policies with which Docker starts a stopped container at boot, and the nearest one without that."""
@@ -70,6 +74,24 @@ class DockerProjects:
             return await asyncio.to_thread(
                 lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)))
             )
+
+    async def layer_files(self, project: str) -> Mapping[str, LayerFiles]:
+        entries = await self._connection.containers(all=True, filters={"label": [f"{COMPOSE_PROJECT}={project}"]})
+        with self._connection.translated():
+            ids = [str(entry["Id"]) for entry in entries if not _of_gary(entry)]
+        return dict(zip(ids, await asyncio.gather(*map(self._layer_files, ids)), strict=True))
+
+    async def _layer_files(self, id: str) -> LayerFiles:
+        def targets(body: Any) -> list[str]:
+            mounts = (mount["Destination"] for mount in body.get("Mounts") or ())
+            return list(map(normpath, (*mounts, *(body["HostConfig"].get("Tmpfs") or ()))))
+
+        def written(changes: Any) -> list[str]:
+            return [str(change["Path"]) for change in changes or () if change["Kind"] != _DELETED]
+
+        mounted = await self._connection.read_container(f"{id}/json", targets)
+        changed = await self._connection.read_container(f"{id}/changes", written)
+        return await asyncio.to_thread(layer_files, changed or (), mounted or ())
 
     async def volume_directories(self) -> Mapping[str, tuple[str, str]]:
         volumes = await self._connection.volumes()

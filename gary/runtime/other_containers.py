@@ -108,6 +108,21 @@ class EngineSurvey:
     volumes: tuple[OtherVolume, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Database:
+    program: str
+    directory: str
+
+
+@dataclass(frozen=True, slots=True)
+class LayerFiles:
+    """The ``count`` files that a container has written outside its mounts. Each is at or below one of ``paths``."""
+
+    count: int = 0
+    paths: tuple[str, ...] = ()
+    databases: tuple[Database, ...] = ()
+
+
 def is_instance(container: OtherContainer, application: str, service: Service) -> bool:
     """Whether ``container`` is another instance of ``service`` that writes to its data, now or after a reboot."""
     written = written_data(service)

@@ -8,7 +8,7 @@ from typing import Protocol, runtime_checkable
 
 from gary.data.base import DataMount
 from gary.runtime.base import VolumeLabels
-from gary.runtime.other_containers import EngineSurvey
+from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Mount, Service
 
 
@@ -26,6 +26,9 @@ class Projects(Protocol):
 
     async def survey(self) -> EngineSurvey:
         """Return all containers, running or not, and all named volumes."""
+
+    async def layer_files(self, project: str) -> Mapping[str, LayerFiles]:
+        """Return the files outside the mounts of each container that Compose has created for ``project``, by ID."""
 
     async def locate(
         self, application: str, names: Sequence[str], anonymous: Mapping[VolumeLabels, Mapping[str, str]]

@@ -27,6 +27,12 @@ _TEMPORARY_FILE = re.compile(
 )
 
 
+def is_temporary(path: str) -> bool:
+    """Whether the file or empty directory at ``path`` is a log, a cache or the like, or in a directory for those."""
+    names = path.split("/")
+    return any(map(_TEMPORARY_DIRECTORY.fullmatch, names)) or bool(_TEMPORARY_FILE.fullmatch(names[-1]))
+
+
 def upper_directory(mountinfo: bytes) -> str | None:
     """Return the host's directory with the changes to a process's root, or None if that root is no overlay."""
     for row in map(bytes.split, mountinfo.splitlines()):

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gary.core.io.io_requests import IoFailure, ProjectRequest
-from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
+from gary.core.io.project_requests import AdoptVolumes, FindLayerFiles, RemoveNetworks, StopOthers
+from gary.runtime.layer_files import layer_files
 from gary.runtime.other_containers import OtherContainer, OtherVolume
 
 REQUEST_S = 0.005
@@ -18,6 +19,7 @@ class Projects:
     """``stopped``: the names of the containers of each request to stop some. ``stop_error``: why such requests fail.
 
     ``adopted``: the anonymous volumes that each slot was given, by mount path.
+    ``changed``: what ``docker diff`` lists for each container, by name.
     """
 
     containers: list[OtherContainer] = field(default_factory=list)
@@ -25,6 +27,7 @@ class Projects:
     stopped: list[set[str]] = field(default_factory=list)
     stop_error: str = ""
     adopted: dict[str, dict[str, str]] = field(default_factory=dict)
+    changed: dict[str, list[str]] = field(default_factory=dict)
 
     def answer(self, request: ProjectRequest[Any]) -> tuple[float, object]:
         """Perform ``request``. Return how long that takes, and the result."""
@@ -32,6 +35,12 @@ class Projects:
             case AdoptVolumes(_, volumes):
                 self.adopted |= {owner.slot: dict(names) for owner, names in volumes.items()}
                 return REQUEST_S, None
+            case FindLayerFiles(project):
+                return REQUEST_S, {
+                    each.id: layer_files(self.changed.get(each.name, ()), (mount.target for mount in each.mounts))
+                    for each in self.containers
+                    if each.project == project
+                }
             case RemoveNetworks():
                 return REQUEST_S, None
             case StopOthers() if self.stop_error:

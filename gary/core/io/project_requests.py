@@ -10,13 +10,20 @@ from gary.core.path_search import Search
 from gary.data.base import DataMount
 from gary.data.snapshots import Store
 from gary.runtime.base import VolumeLabels
-from gary.runtime.other_containers import EngineSurvey
+from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Service
 
 
 @dataclass(frozen=True, slots=True)
 class SurveyEngine(ProjectRequest[EngineSurvey]):
     """Request to list all containers and named volumes of this host's engine."""
+
+
+@dataclass(frozen=True, slots=True)
+class FindLayerFiles(ProjectRequest[Mapping[str, LayerFiles]]):
+    """Request to find what each container of Compose's ``project`` has written outside its mounts, by its ID."""
+
+    project: str
 
 
 @dataclass(frozen=True, slots=True)

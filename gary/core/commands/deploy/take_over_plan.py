@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from posixpath import normpath
 from typing import NoReturn
 
@@ -21,7 +21,7 @@ from gary.core.deployments.scheduling.placement import after, is_suitable, per_n
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import volume_name
-from gary.runtime.other_containers import OtherContainer, OtherMount
+from gary.runtime.other_containers import LayerFiles, OtherContainer, OtherMount
 from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, MountType, Service, Spec, has_home
 from gary.spec.files import shown_path
@@ -31,12 +31,16 @@ from gary.spec.limits import HOST_NAME
 
 @dataclass(frozen=True, slots=True)
 class TakeOverPlan:
-    """``containers``: all that stop, in that order. ``replaced``: the one whose data and image each slot gets."""
+    """``containers``: all that stop, in that order. ``replaced``: the one whose data and image each slot gets.
+
+    ``left_files``: what the containers have outside their mounts, by ID.
+    """
 
     node: NodeId
     host: str
     containers: Sequence[OtherContainer]
     replaced: Mapping[Slot, OtherContainer]
+    left_files: Mapping[str, LayerFiles] = field(default_factory=dict)
 
     @property
     def hostnames(self) -> dict[Slot, str]:
@@ -57,8 +61,10 @@ class TakeOverPlan:
                 "image_id": each.image_id,
                 "is_running": each.is_running,
                 "data": [{"target": m.target, "source": m.volume or m.path} for m in each.mounts if _is_data(m)],
+                "left_files": {"count": left.count, "paths": list(left.paths)},
             }
             for each in self.containers
+            for left in [self.left_files.get(each.id, LayerFiles())]
         ]
         directory = self.containers[0].directory
         return {"node": self.node, "node_name": self.host, "directory": directory, "containers": containers}
@@ -95,11 +101,11 @@ def plan_take_over(
         plan.notes.append(f"Gary already runs {spec.name}, so there is nothing to take over")
         return spec, None
     if search.outdated:
-        _refuse(spec, f"Gary is too old on {hosts.named(search.outdated)}", "upgrade Gary there, and try again")
+        refuse(spec, f"Gary is too old on {hosts.named(search.outdated)}", "upgrade Gary there, and try again")
     node = _choose_host(spec, found, search, hosts)
     if any(container.is_in_stack for container in found[node]):
         hint = f"run '{shell_command('docker stack rm {}', spec.name)}', and then deploy without --take-over"
-        _refuse(spec, "it is a Swarm stack", hint)
+        refuse(spec, "it is a Swarm stack", hint)
     ordered = [container for step in stop_order(found[node], services) for container in step]
     replaced = _assign_slots(spec, node, found[node], hosts)
     spec = _with_directories(spec, replaced)
@@ -116,7 +122,7 @@ def plan_take_over(
     return spec, take_over
 
 
-def _refuse(spec: Spec, cause: str, hint: str, code: ErrorCode = ErrorCode.REFUSED) -> NoReturn:
+def refuse(spec: Spec, cause: str, hint: str, code: ErrorCode = ErrorCode.REFUSED) -> NoReturn:
     raise CommandError(code, f"cannot take over {spec.name}: {cause}; nothing was changed", hint)
 
 
@@ -125,7 +131,7 @@ def _check_nothing_runs(spec: Spec, found: Mapping[NodeId, Sequence[OtherContain
         if names := sorted(container.name for container in containers if container.is_running):
             hint = f"stop one of the two; '{shell_command('gary remove {}', spec.name)}' keeps all data"
             cause = f"Gary has already deployed it, and Compose runs {listed(names)} on {hosts.name(node)}"
-            _refuse(spec, cause, hint, ErrorCode.CONFLICT)
+            refuse(spec, cause, hint, ErrorCode.CONFLICT)
 
 
 def _choose_host(
@@ -145,7 +151,7 @@ def _choose_host(
         ]
         if len(suitable) != 1:
             hint = f"choose one with the constraint 'node.hostname == HOST' in deploy.placement of {stateful[0].name}"
-            _refuse(spec, f"Compose has it on several hosts ({hosts.named(nodes)})", hint, ErrorCode.CONFLICT)
+            refuse(spec, f"Compose has it on several hosts ({hosts.named(nodes)})", hint, ErrorCode.CONFLICT)
         return suitable[0]
     return nodes[0]
 
@@ -165,7 +171,7 @@ def _refuse_without_containers(spec: Spec, search: ProjectSearch, hosts: Hosts) 
         project, host = max(sorted(projects), key=lambda key: len(projects[key]))
         similar = f"the project {project} on {host} has the services {listed(sorted(projects[project, host]))}"
         hint = f"{similar}; if that is this application, add {shell_command('--name {}', project)}"
-    _refuse(spec, cause, hint, ErrorCode.NOT_FOUND)
+    refuse(spec, cause, hint, ErrorCode.NOT_FOUND)
 
 
 def _assign_slots(
@@ -173,7 +179,7 @@ def _assign_slots(
 ) -> dict[Slot, OtherContainer]:
     """Give each container's service a slot on its host. One without data can also start elsewhere."""
     if (room := hosts.rooms.get(node)) is None:
-        _refuse(spec, f"{hosts.name(node)} has not reported its resources yet", "try again", ErrorCode.UNAVAILABLE)
+        refuse(spec, f"{hosts.name(node)} has not reported its resources yet", "try again", ErrorCode.UNAVAILABLE)
     room, replaced = replace(room, ports=frozenset()), {}
     for service in spec.services:
         own = (each for each in containers if each.service == service.name and each.number)
@@ -184,9 +190,9 @@ def _assign_slots(
                 replaced[slot], room = container, after(room, requirement(service))
             elif any(map(_is_data, container.mounts)):
                 hint = "let it run there first; you can then use 'gary move'"
-                _refuse(spec, f"{service.name} has its data on {room.name}, where it cannot run ({reason})", hint)
+                refuse(spec, f"{service.name} has its data on {room.name}, where it cannot run ({reason})", hint)
     if not replaced:
-        _refuse(spec, f"none of its services can run on {room.name}", "let them run there first")
+        refuse(spec, f"none of its services can run on {room.name}", "let them run there first")
     return replaced
 
 
@@ -248,7 +254,7 @@ def _check_same_data(spec: Spec, container: OtherContainer, service: Service) ->
             written = "nothing" if mount is None else _shown(spec.name, mount)
             cause = f"{container.name} has {found.volume or found.path} at {found.target}, but the file has {written}"
             hint = "use the file and the variables that Compose ran with, and a copy of each path that is only read"
-            _refuse(spec, cause, hint, ErrorCode.CONFLICT)
+            refuse(spec, cause, hint, ErrorCode.CONFLICT)
 
 
 def _shown(application: str, mount: Mount) -> str:
@@ -262,7 +268,7 @@ def _report_leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch
     if names := sorted(each.name for each in others if each.project == spec.name and each.is_running):
         cause, hint = f"the file has no service for {listed(names)}", "if it belongs to a profile, add --profile"
         if fixed_subnets(spec):
-            _refuse(spec, f"{cause}, which may keep a fixed subnet in use", f"{hint}; otherwise stop it first")
+            refuse(spec, f"{cause}, which may keep a fixed subnet in use", f"{hint}; otherwise stop it first")
         plan.warnings.append(f"{cause}, which keeps running and cannot reach Gary's containers by name; {hint}")
     plan.warnings += [
         f"{each.name} stops, and no replica on {take_over.host} gets its anonymous volumes; they are kept"

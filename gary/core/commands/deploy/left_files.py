@@ -1,0 +1,102 @@
+"""Find the files that Compose's containers have outside their mounts, which a take-over leaves behind.
+
+The new containers start from the image. So the take-over is refused for a database that would start empty, and its plan
+lists all other files. Compose's containers are kept, so none of them is deleted.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from itertools import pairwise
+from typing import Final
+
+from gary import operations as ops
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
+from gary.core.commands.mounts.project_search import reader_of
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import older_version
+from gary.core.host.host_policy import Access
+from gary.core.io.project_requests import FindLayerFiles
+from gary.errors import CommandError, ErrorCode
+from gary.runtime.other_containers import Database, LayerFiles, OtherContainer
+from gary.shell_commands import shell_command
+from gary.spec import Mode, MountType, Service, Spec, SpecError, limits
+from gary.spec.caches import is_cache
+from gary.spec.host_data import is_within
+from gary.spec.readers import list_of, map_of, text
+
+ANSWER_WAIT_S: Final = 25.0
+"""The engine compares each container with its whole image. A client waits 30 s for a signed command."""
+SINCE: Final = (0, 18)
+_FILES: Final = reader_of(LayerFiles, paths=list_of(text(limits.WORD_MAX)), databases=list_of(reader_of(Database)))
+_REDIS_IMAGE: Final = re.compile(r".*/(?:redis|valkey)(?:-stack(?:-server)?)?")
+_REDIS_SERVER: Final = re.compile(r"(?:.*/)?(?:redis|valkey)-server")
+
+
+async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> TakeOverPlan:
+    """Return ``plan`` with the files that it leaves. Raises ``CommandError`` if a database would lose its data."""
+    found = await _ask_host(here, spec, plan)
+    for container in (each for each in plan.containers if each.number):
+        service = spec.service(container.service)
+        assert service is not None
+        databases = found.get(container.id, LayerFiles()).databases or _unsaved_redis(container, service)
+        for database in (each for each in databases if not _is_disposable(service, each)):
+            cause = f"{container.name} has the data of {database.program} in {database.directory}, which is no volume"
+            refuse(spec, f"{cause}, so {service.name} would start empty", _advice(container, service, database))
+    return replace(plan, left_files=found)
+
+
+async def answer(here: CommandedNode, command: Command) -> Json:
+    """Like the search for a project, this is open to any node that knows the project's name."""
+    if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
+        raise CommandError(ErrorCode.REFUSED, f"the node declines {Access.FOREIGN_RESOURCES}")
+    found = await here.tasks.io(FindLayerFiles(str(command["project"])))
+    return {"containers": {id: asdict(files) for id, files in found.items() if files.count}}
+
+
+async def _ask_host(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> Mapping[str, LayerFiles]:
+    try:
+        reply = await here.tasks.call(plan.node, ops.LAYER_FILES, {"project": spec.name}, ANSWER_WAIT_S)
+        return {id: _FILES(files, id) for id, files in map_of(reply.get("containers"), "containers").items()}
+    except (CommandError, SpecError) as error:
+        if isinstance(error, CommandError) and older_version(here, plan.node, error, SINCE):
+            refuse(spec, f"Gary is too old on {plan.host}", "upgrade Gary there, and try again")
+        cause = f"{plan.host} cannot list the files outside the containers' mounts ({error})"
+        refuse(spec, cause, "check that 'docker diff' works for them on that host, and try again")
+
+
+def _unsaved_redis(container: OtherContainer, service: Service) -> tuple[Database, ...]:
+    """Redis may write its first file only when it stops, so one without any mount for it is known by its command."""
+    words = [word for each in (*(service.entrypoint or ()), *(service.command or ())) for word in each.split() or [""]]
+    is_default = not words or words[0].startswith("-") or words[0].endswith(".conf")
+    if not (any(map(_REDIS_SERVER.fullmatch, words)) or (is_default and _REDIS_IMAGE.fullmatch(container.repository))):
+        return ()
+    flags = {flag: value.strip("\"'") for flag, value in pairwise([*words, ""])}
+    saves = "--sentinel" not in flags and (flags.get("--save") != "" or flags.get("--appendonly") == "yes")
+    has_mount = any(mount.is_writable and mount.target not in words for mount in container.mounts)
+    directory = posixpath.normpath(posixpath.join("/data", flags.get("--dir", "")))
+    return (Database("Redis", directory),) if container.is_running and saves and not has_mount else ()
+
+
+def _is_disposable(service: Service, database: Database) -> bool:
+    in_memory = (posixpath.normpath(mount.target) for mount in service.mounts if mount.type is MountType.TMPFS)
+    return is_cache(service) or any(is_within(database.directory, target) for target in in_memory)
+
+
+def _advice(container: OtherContainer, service: Service, database: Database) -> str:
+    copy = f"./{service.name}-data"
+    stop = shell_command("docker stop {}", container.name)
+    save = shell_command("sudo docker cp --archive {} {}", f"{container.name}:{database.directory}", copy)
+    may_heal = service.mode is Mode.REPLICATED and service.replicate is None
+    setting = "x-gary: {partition: heal}" if may_heal else f"tmpfs: {database.directory}"
+    keep = (
+        f"run '{stop}' and '{save}' in the project's directory on its host, add '{copy}:{database.directory}' to the "
+        f"volumes of {service.name}, and run 'docker compose up -d'"
+    )
+    if database.directory == "/":
+        keep = f"run '{stop}', copy its files with 'docker cp' to a mounted directory, and let it use that"
+    return f"to keep the data, {keep}; if it is only a cache, add '{setting}' to {service.name}"

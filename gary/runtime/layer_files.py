@@ -1,0 +1,64 @@
+"""Summarize the files that a container has written outside its mounts, and find databases among them. No IO.
+
+A database is recognized by a file that only it writes, so the name of its image does not matter.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from gary.runtime.other_containers import Database, LayerFiles
+from gary.runtime.writable_layer import is_temporary
+from gary.spec.host_data import is_within
+
+PATHS_MAX: Final = 8
+"""The most paths, and the most databases, in a summary."""
+_PATH_CHARACTERS_MAX: Final = 200
+_DATABASES: Final = {
+    "Redis": r"dump\.rdb|appendonly\.aof|appendonlydir/[^/]+",
+    "PostgreSQL": r"global/pg_control",
+    "MySQL": r"ibdata1|aria_log_control",
+    "MongoDB": r"WiredTiger\.wt",
+    "Mosquitto": r"mosquitto\.db",
+    "etcd": r"member/snap/db",
+    "InfluxDB": r"influxd\.bolt",
+    "SQL Server": r"data/master\.mdf",
+    "CouchDB": r"_dbs\.couch",
+}
+"""The paths by which each program is known, from the directory with its data."""
+_ENGINE_PATHS: Final = ("/dev", "/proc", "/sys", "/sbin/docker-init", "/usr/sbin/docker-init")
+
+
+def layer_files(changed: Collection[str], targets: Iterable[str]) -> LayerFiles:
+    """Summarize the paths that ``docker diff`` lists as added or changed. The engine creates the mounts' ``targets``.
+
+    That list includes all parents, and does not tell an empty directory from a file. Temporary files do not count.
+    """
+    mounted, parents = (*targets, *_ENGINE_PATHS), set(map(posixpath.dirname, changed))
+    leaves = (path for path in changed if path not in parents and not is_temporary(path))
+    files = sorted(path for path in leaves if not any(is_within(path, target) for target in mounted))
+    databases = {
+        Database(program, _shortened(found[1] or "/")): None
+        for program, known in _DATABASES.items()
+        for found in map(re.compile(f"(.*?)/(?:{known})").fullmatch, files)
+        if found
+    }
+    return LayerFiles(len(files), tuple(map(_shortened, _covering(files))), tuple(databases)[:PATHS_MAX])
+
+
+def _covering(files: Collection[str]) -> list[str]:
+    """Return ``files``, or if they are too many, the deepest directories that are few enough and contain them all."""
+    paths, parts = ["/"], [path.split("/") for path in files]
+    for depth in range(2, max(map(len, parts), default=0) + 1):
+        if len(deeper := sorted({"/".join(each[:depth]) for each in parts})) > PATHS_MAX:
+            break
+        paths = deeper
+    return paths if files else []
+
+
+def _shortened(path: str) -> str:
+    printable = "".join(each if each.isprintable() else "?" for each in path)
+    return printable if len(path) <= _PATH_CHARACTERS_MAX else f"{printable[:_PATH_CHARACTERS_MAX]}…"
