@@ -295,6 +295,8 @@ LOCAL_FILTERED_PREVIOUS_LOGS = Operation("local_filtered_previous_logs", {_MEMBE
 
 # Changes to deployments
 
+_USE_DATA = Field("use_data", strings, None)
+_NEW_DATA = Field("new_data", flag, False)
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
 DEPLOY = Operation(
     "deploy",
@@ -302,13 +304,15 @@ DEPLOY = Operation(
     "POST /v1/deployments",
     *_CHANGE,
     Field("take_over", flag, False),
-    Field("use_data", strings, None),
-    Field("new_data", flag, False),
+    _USE_DATA,
+    _NEW_DATA,
     traits=_MAY_BE_NEW,
 )
 REMOVE = Operation("remove", {_ADMIN: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
 SCALE = Operation("scale", {_DEPLOY: "deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
-RESTART = Operation("restart", {_DEPLOY: "deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE)
+RESTART = Operation(
+    "restart", {_DEPLOY: "deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
+)
 STOP = Operation("stop", {_DEPLOY: "stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
 START = Operation("start", {_DEPLOY: "stops:stop_or_start"}, f"{_POST}/start", _SERVICES, Field("resume", flag, False))
 _ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
@@ -332,7 +336,7 @@ SEARCH_DATA = Operation("search_data", {_NODE: "data_choice.host_report:answer"}
 
 _ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand", mapping, None))
 _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
-_RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None))
+_RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None), _USE_DATA, _NEW_DATA)
 RESOLVE = Operation(
     "resolve",
     {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
@@ -369,7 +373,7 @@ RUN = Operation(
         Field("tty", flag, False),
         Field("stdin", flag, False),
         Field("detach", flag, False),
-        Field("new_data", flag, False),
+        _NEW_DATA,
         Field("spec", mapping, None),
         Field("node", text(64), None),
     ),
@@ -380,6 +384,7 @@ RESOLVE_RUN = Operation(
     {_DEPLOY: "one_offs:OneOffs.route", _MEMBER: "one_offs:pin"},
     f"{_POST}/run/resolve",
     *(_SERVICE, _SPEC, *_ARTIFACTS),
+    _NEW_DATA,
     traits=_STREAMS | _NO_EVENT,
 )
 _START_HANDLERS = {_DEPLOY: "one_offs:start", _MEMBER: "one_offs:OneOffs.start"}
