@@ -54,6 +54,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "FreezeContainer": "resources.freeze",
     "StartCanary": "resources.start_canary",
     "SurveyEngine": "projects.survey",
+    "FindLayerFiles": "projects.layer_files",
     "InspectData": "projects.inspect_data",
     "AdoptVolumes": "projects.adopt_volumes",
     "StopOthers": "projects.stop_others",
