@@ -329,6 +329,7 @@ MEASURE_LIVE = Operation("measure_live", {_MEMBER: "drill_data.measuring:measure
 SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
 SEARCH_PROJECT = Operation("search_project", {_NODE: "mounts.project_search:answer"}, "", *_PROJECT)
+LAYER_FILES = Operation("layer_files", {_NODE: "deploy.left_files:answer"}, "", Field("project", text(512)))
 _SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", strings), Field("measures", flag, False))
 SEARCH_DATA = Operation("search_data", {_NODE: "data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT)
 

@@ -32,7 +32,7 @@ _CLUSTER_ADMIN = (
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
-    local_host_stats lock_repository_creation order search_paths search_project share_notices version
+    local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
     check_grant end_left_groups export_left_data report_left_data search_data share_losses
 """
 PERMITTED = {
@@ -84,6 +84,7 @@ AFTER_0_14 = {
     "lock_repository_creation",
     "plan_expulsion",
     "search_project",
+    "layer_files",
     "search_data",
     "end_left_groups",
     "share_notices",
