@@ -57,7 +57,8 @@ REASON_LENGTH_MAX = 300
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
 ANONYMOUS_DATA, RESERVED, STOPPED = "anonymous-data", "reserved", "stopped"
-EXPOSED = "exposed:"
+UNWRITTEN = "unwritten"
+EXPOSED, OLD_RUN = "exposed:", "old-run:"
 """The marks that may follow a promise's fixed fields, from format 2 on."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
@@ -130,7 +131,7 @@ def is_finished(place: Place, fact: Fact) -> bool:
         promise = read_promise(place[1], fact.value)
     except UNREADABLE:
         return False
-    return promise.state is PromiseState.WITHDRAWN and not promise.is_stopped
+    return promise.state is PromiseState.WITHDRAWN and not (promise.is_stopped or promise.old_run)
 
 
 def unpack(raw: bytes) -> Any:
@@ -178,7 +179,9 @@ def read_promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
     lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = unpack(raw)
     exposed = next((field for field in later if isinstance(field, str) and field.startswith(EXPOSED)), EXPOSED)
-    further = [field for field in later if field not in (ANONYMOUS_DATA, RESERVED, STOPPED, exposed)]
+    old_run = next((field for field in later if isinstance(field, str) and field.startswith(OLD_RUN)), OLD_RUN)
+    known = (ANONYMOUS_DATA, RESERVED, STOPPED, UNWRITTEN, exposed, old_run)
+    further = [field for field in later if field not in known]
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
@@ -199,6 +202,8 @@ def read_promise(key: str, raw: bytes) -> Promise:
         has_anonymous_data=ANONYMOUS_DATA in later,
         is_reserved=RESERVED in later,
         is_stopped=STOPPED in later,
+        is_unwritten=UNWRITTEN in later,
+        old_run=old_run.removeprefix(OLD_RUN),
         exposed=valid_ports(exposed.removeprefix(EXPOSED).split(",")),
     )
 
@@ -210,6 +215,8 @@ def later_fields(promise: Promise) -> list[Any]:
         *([RESERVED] if promise.is_reserved else ()),
         *([STOPPED] if promise.is_stopped else ()),
         *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
+        *([UNWRITTEN] if promise.is_unwritten else ()),
+        *([OLD_RUN + promise.old_run] if promise.old_run else ()),
         *(unpack(promise.further) if promise.further else ()),
     ]
 
