@@ -39,6 +39,7 @@ from gary.runtime.errors import (
     StartRefused,
     StopFailed,
 )
+from gary.runtime.redaction import Confidential
 from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Pin, PullPolicy, Service
 from gary.transfer.engine import FoundImage
@@ -118,7 +119,7 @@ class Lifecycle:
                     # The engine reserves a name shortly before the container appears and after it disappears.
                     await asyncio.sleep(attempt * REMOVAL_POLL_S)
                 elif not api.is_image_missing_error(error.detail):
-                    raise StartRefused(shorten_error(error.detail)) from error
+                    raise StartRefused(shorten_error(error.detail, Confidential.of_service(service))) from error
                 elif not found and service.pull_policy is PullPolicy.NEVER:
                     raise ImageMissing(service.image, "pull_policy is never; load the image on this node") from error
                 elif found or pulled:
@@ -197,7 +198,7 @@ class Lifecycle:
         except Refused as error:
             await self.stop(container_id, 0)
             refusal = PortTaken if api.is_port_in_use_error(error.detail) else StartRefused
-            raise refusal(shorten_error(error.detail)) from error
+            raise refusal(shorten_error(error.detail, Confidential.of_service(request.service))) from error
         if request.service.post_start:
             await self._run_post_start(container_id, request.service)
         return await self._inventory.inspect_new(container_id)
