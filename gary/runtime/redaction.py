@@ -73,7 +73,7 @@ class Confidential:
             spans += (item.span() for item in items if not _PLAIN_OPTION.fullmatch(item[0]))
         for text, starts in ((error, range(len(error) + 1)), _unescaped(error)):
             spans += ((starts[start], starts[end]) for start, end in self._occurrences(text))
-        kept, position = [], 0
+        kept, position = list[str](), 0
         for start, end in sorted(spans):
             if not kept or error[position:start].strip(" ,"):
                 kept += (error[position:start], HIDDEN)
