@@ -67,6 +67,7 @@ class Application:
     - ``declarations``: where to get the values of secrets and configs. The spec does not contain the values yet.
     - ``with_partition``: the services that set ``x-gary.partition`` explicitly.
     - ``creatable_paths``: the absolute bind mount sources that Compose would create if they are missing.
+    - ``skipped``: the services that have profiles, none of which is active.
     """
 
     spec: Spec
@@ -75,6 +76,7 @@ class Application:
     declarations: Declarations = field(default_factory=dict)
     with_partition: frozenset[str] = frozenset()
     creatable_paths: tuple[str, ...] = ()
+    skipped: frozenset[str] = frozenset()
 
 
 def load(
@@ -140,7 +142,9 @@ def read(
     written = entries_under(tree, "services")
     with_partition = frozenset(key for key in written if under(written[key].value, "x-gary", "partition"))
     creatable_paths = short_syntax_paths(written, spec)
-    return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths)
+    return Application(
+        _canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths, left_out
+    )
 
 
 def default_name(directory: Path) -> str:

@@ -12,7 +12,7 @@ from gary.core.commands.mounts.carry_over import only_read_volumes, with_mounts,
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.project_search import ProjectSearch
 from gary.core.commands.node_names import listed
-from gary.core.deployments.containers.take_over import anonymous_volumes, fixed_subnets, stop_order
+from gary.core.deployments.containers.take_over import anonymous_volumes, stop_order
 from gary.core.deployments.data.home_records import assign_first
 from gary.core.deployments.data.take_over_records import TakeOver
 from gary.core.deployments.documents.draft import Draft
@@ -118,7 +118,7 @@ def plan_take_over(
         plan.read_volumes = {name: node for name in only_read_volumes(spec) if name in mounted}
     plan.adopted = [slot for slot, container in replaced.items() if anonymous_volumes(container)]
     plan.needless = sorted({mount.beside for each in spec.services for mount in _directories(each, replaced)})
-    _report_leftovers(spec, take_over, search, plan)
+    _check_leftovers(spec, take_over, search, hosts, plan)
     return spec, take_over
 
 
@@ -263,15 +263,15 @@ def _shown(application: str, mount: Mount) -> str:
     return volume_name(application, mount) or f"a new {mount.type}"
 
 
-def _report_leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch, plan: MountPlan) -> None:
+def _check_leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
     others = (each for each in search.found[take_over.node].containers if each not in take_over.containers)
     if names := sorted(each.name for each in others if each.project == spec.name and each.is_running):
-        cause, hint = f"the file has no service for {listed(names)}", "if it belongs to a profile, add --profile"
-        if fixed_subnets(spec):
-            refuse(spec, f"{cause}, which may keep a fixed subnet in use", f"{hint}; otherwise stop it first")
-        plan.warnings.append(f"{cause}, which keeps running and cannot reach Gary's containers by name; {hint}")
-    plan.warnings += [
-        f"{each.name} stops, and no replica on {take_over.host} gets its anonymous volumes; they are kept"
-        for each in take_over.containers
-        if each.number and each not in take_over.replaced.values() and anonymous_volumes(each)
-    ]
+        cause = f"the file has no service for {listed(names)}, which could no longer reach the other containers"
+        refuse(spec, cause, "if it belongs to a profile, add --profile; otherwise stop it first")
+    for each in take_over.containers:
+        if each.number and each not in take_over.replaced.values() and anonymous_volumes(each):
+            cause = f"no replica on {take_over.host} gets the anonymous volumes of {each.name}"
+            service = spec.service(each.service) or Service("")
+            if sum(service_of(slot) == service.name for slot in take_over.replaced) < service.replicas:
+                hosts.check_may_start_without(spec.name, cause, f"let all replicas of {service.name} run on one host")
+            plan.notes.append(f"{cause}; they are kept")
