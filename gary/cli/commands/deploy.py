@@ -132,7 +132,10 @@ def deploy(
     ] = None,
     new_data: Annotated[
         bool,
-        typer.Option("--new-data", help="Create volumes and directories even if a host that is down may have them."),
+        typer.Option(
+            "--new-data",
+            help="Create volumes and directories even if another host has that data, or is down and may have it.",
+        ),
     ] = False,
     no_way_back: Annotated[
         bool,
