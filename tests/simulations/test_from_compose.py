@@ -130,7 +130,7 @@ def test_data_on_several_hosts_is_refused_until_a_constraint_chooses_one():
     assert all(f"shop_data on {host.name} (" in said for host in (first, second))
     assert "node.hostname == HOST" in said
     answer = deploy(cluster, shop(replace(DB, constraints=on(second))))
-    assert f"shop_data has data on {first.name}" in " ".join(answer["warnings"])
+    assert f"the volume shop_data on {first.name} is kept and not used" in answer["notes"]
     deploy(cluster, shop())
     assert cluster.running() == {"db/1": [second.name]}
 
@@ -162,12 +162,57 @@ def test_a_project_with_another_name_is_named():
     assert "--name old" in warning
 
 
-def test_data_that_only_a_take_over_would_keep_is_named():
+@pytest.mark.parametrize(
+    ("mount", "written"),
+    [(OtherMount("/files", path="/srv/shop/files"), (RELATIVE,)), (OtherMount("/files", volume=ANONYMOUS), (VOLUME,))],
+)
+def test_a_first_deploy_is_refused_if_only_a_take_over_would_keep_the_data(mount, written):
+    cluster, spec = cluster_of(3, 1), shop(replace(DB, mounts=written))
+    cluster.hosts[2].projects.containers = [composed("db", mount, is_running=False)]
+    said = refusal(cluster, spec)
+    assert f"shop-db-1 on {cluster.hosts[2].name} has data at /files" in said
+    assert "add --take-over" in said
+    assert request(cluster, spec, new_data=True)["created"]
+
+
+def test_a_volume_that_compose_would_drop_too_does_not_prevent_a_deploy():
     cluster = cluster_of(3, 1)
-    mounts = OtherMount("/files", path="/srv/shop/files"), OtherMount("/cache", volume=ANONYMOUS)
-    cluster.hosts[2].projects.containers = [composed("db", *mounts)]
-    warnings = " ".join(request(cluster, shop(replace(DB, mounts=(RELATIVE,))))["warnings"])
-    assert f"shop-db-1 on {cluster.hosts[2].name} has data at /files, /cache" in warnings
+    mounts = OtherMount("/data", volume=ANONYMOUS), OtherMount("/old", volume="shop_old")
+    one_off = composed("db", OtherMount("/a", volume=ANONYMOUS), number=0, is_running=False)
+    cluster.hosts[2].projects.containers = [composed("db", *mounts, is_running=False), one_off]
+    assert request(cluster, shop())["created"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicate", [None, OFTEN])
+@pytest.mark.parametrize("cause", ["constraint", "other data"])
+@pytest.mark.parametrize("source", ["data", "/srv/db"])
+def test_a_service_starts_without_the_data_on_another_host_only_with_new_data(source, cause, replicate):
+    cluster = cluster_of(4, 1)
+    home, other = cluster.hosts[1:3]
+    other.projects.volumes = [SHOP_DATA]
+    for host in cluster.hosts:
+        host.files.own["/srv/db"] = UNKNOWN if host is other else EMPTY
+    db = replace(DB, mounts=(), constraints=on(home), replicate=replicate)
+    if cause == "other data":
+        deploy(cluster, shop(db := replace(db, mounts=(Mount(MountType.VOLUME, "logs", "/logs"),))))
+        db = replace(db, constraints=())
+    mount = VOLUME if source == "data" else Mount(MountType.BIND, source, "/data")
+    spec = shop(replace(db, mounts=(mount, *db.mounts)))
+    with pytest.raises(CommandError, match=f"{source} has data on {other.name}"):
+        request(cluster, spec)
+    deploy(cluster, spec, new_data=True)
+    assert cluster.running() == {"db/1": [home.name]}
+
+
+@pytest.mark.long
+def test_a_service_with_data_gets_a_further_volume_that_its_own_host_has():
+    cluster = cluster_of(3, 1)
+    cluster.hosts[1].projects.volumes = [SHOP_DATA]
+    logs = Mount(MountType.VOLUME, "logs", "/logs")
+    deploy(cluster, shop(replace(DB, mounts=(logs,), constraints=on(cluster.hosts[1]))))
+    answer = deploy(cluster, shop(replace(DB, mounts=(VOLUME, logs))))
+    assert f"the volume shop_data already exists on {cluster.hosts[1].name} and will be used as is" in answer["notes"]
 
 
 @pytest.mark.long
@@ -395,7 +440,7 @@ def test_a_take_over_continues_after_a_crash_at_any_step(after_s, with_host):
 @pytest.mark.long
 def test_a_take_over_outranks_the_data_of_an_earlier_deploy_only_by_choice():
     project = Project()
-    deploy(project.cluster, shop(replace(DB, constraints=on(project.cluster.hosts[1]))))
+    deploy(project.cluster, shop(replace(DB, constraints=on(project.cluster.hosts[1]))), new_data=True)
     remove(project.cluster)
     assert f"add --use-data {project.host.name}" in refusal(project.cluster, project.spec, take_over=True)
     request(project.cluster, project.spec, take_over=True, use_data=[project.host.name])

@@ -125,7 +125,7 @@ def test_a_service_does_not_start_elsewhere_while_only_an_excluded_host_has_its_
     excluded = cluster.hosts[1]
     spec = shop(beside("tree:1"), constraints=(Constraint("node.hostname", False, excluded.name),))
     assert f"{DATA} has files on {excluded.name}" in str(cluster.deploy(cluster.hosts[0], spec).error)
-    excluded.files.own[f"{DATA}.old"] = excluded.files.own.pop(DATA)
+    cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), "new_data": True})
     deploy(cluster, spec)
     assert home(cluster).files.own == {DATA: "tree:1"}
 

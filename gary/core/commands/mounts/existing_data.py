@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import product
+from posixpath import normpath
 
 from gary.core.commands.mounts.carry_over import is_plain_volume, only_read_volumes, services_with_new_data
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.mounts.project_search import ProjectSearch
 from gary.core.commands.node_names import listed
+from gary.core.deployments.containers.take_over import anonymous_volumes
 from gary.core.deployments.data.data_places import assigned_node, stored_data, volume_nodes
-from gary.core.deployments.data.home_nodes import group_of, slots_on_same_host
+from gary.core.deployments.data.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.errors import CommandError, ErrorCode
@@ -22,7 +24,7 @@ from gary.runtime.other_containers import OtherContainer, is_instance
 from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
-from gary.spec.host_data import EMPTY, host_path_of, is_network_volume, written_data
+from gary.spec.host_data import EMPTY, host_path_of, is_anonymous, is_network_volume, written_data
 
 
 def check_no_other_instance(
@@ -88,8 +90,9 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
             )
         for group, node in zip(free, eligible, strict=False):
             plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
+        used = _planned_nodes(coming, groups, plan)
         for name in names:
-            _report_volume(name, having[name], eligible, services[0], hosts, plan)
+            _report_volume(spec.name, name, having[name], used, services[0], hosts, plan)
 
 
 def place_at_existing_directories(
@@ -109,14 +112,37 @@ def place_at_existing_directories(
             _check_one_copy(state, services, group, path, hosts)
         nodes = sorted({node for nodes in having.values() for node in nodes if can_run(services, node, hosts)})
         free = [group for group in groups if plan.homes.keys().isdisjoint(group) and not _is_placed(coming, group)]
-        if hosts.have_homes or not free:
+        if hosts.have_homes:
             continue
-        if len(nodes) > len(free):
+        if free and len(nodes) > len(free):
             error = _ambiguity_error(spec.name, services[0], having, nodes, hosts, plan)
             hint = f"{error.hint}; if it only reads there, add ':ro'; if all hosts share the files, list the path in "
             raise CommandError(error.code, error.message, hint + "x-gary.same_everywhere")
         for group, node in zip(free, nodes, strict=False):
             plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
+        # A container does not start where its path is missing, but it does on an empty directory.
+        used = _planned_nodes(coming, groups, plan) or {node for node in hosts.rooms if can_run(services, node, hosts)}
+        for path in (path for path, others in having.items() if others and used.isdisjoint(others)):
+            if not used.isdisjoint(found.imprints[path]):
+                _check_may_run_elsewhere(spec.name, path, having[path], services[0], hosts)
+
+
+def _planned_nodes(state: State, groups: Sequence[Sequence[Slot]], plan: MountPlan) -> set[NodeId]:
+    """Return the nodes to which the plan or their data already ties some of ``groups``."""
+    nodes = {plan.homes.get(slot, "") for group in groups for slot in group}
+    for slot in (slot for group in groups if _is_placed(state, group) for slot in group):
+        nodes.update((home_of(state, slot), assigned_node(state, slot) or ""), volume_nodes(state, slot))
+        nodes.update(promise.node for promise in state.active_promises.get(slot, ()))
+    return nodes - {""}
+
+
+def _check_may_run_elsewhere(
+    application: str, data: str, having: Sequence[NodeId], service: Service, hosts: Hosts
+) -> None:
+    cause = (
+        f"{data} has data on {hosts.named(having)}, but the constraints or other data of {service.name} keep it away"
+    )
+    hosts.check_may_start_without(application, cause, "let it run there first; you can then use 'gary move'")
 
 
 def _check_one_copy(state: State, services: Sequence[Service], group: Sequence[Slot], path: str, hosts: Hosts) -> None:
@@ -184,31 +210,40 @@ def _ambiguity_error(
 
 
 def _report_volume(
-    name: str, having: Sequence[NodeId], used: Sequence[NodeId], service: Service, hosts: Hosts, plan: MountPlan
+    application: str,
+    name: str,
+    having: Sequence[NodeId],
+    used: Container[NodeId],
+    service: Service,
+    hosts: Hosts,
+    plan: MountPlan,
 ) -> None:
     if chosen := [node for node in having if node in used]:
         plan.notes.append(f"the volume {name} already exists on {hosts.named(chosen)} and will be used as is")
+    else:
+        _check_may_run_elsewhere(application, f"the volume {name}", having, service, hosts)
     if unused := [node for node in having if node not in used]:
-        plan.warnings.append(
-            f"the volume {name} has data on {hosts.named(unused)}, which {service.name} may not use: its other data or "
-            "its constraints keep it on another host; to use that data, allow that host and run "
-            "'gary release SLOT --to HOST'"
-        )
+        plan.notes.append(f"the volume {name} on {hosts.named(unused)} is kept and not used")
 
 
 def report_unused_projects(spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
-    """Warn if a first deploy begins without data that Compose seems to have for it."""
+    """Check that a first deploy gets the data that Compose has for it. Raises ``CommandError``.
+
+    It is only a guess that a project with another name is this application, so that is a warning.
+    """
     for node, container in search.containers():
         if not container.is_of(spec.name, (each.name for each in spec.services)) or container.is_in_stack:
             continue
         service = spec.service(container.service)
         assert service is not None
-        if targets := _targets_left_behind(spec.name, container, service):
-            plan.warnings.append(
-                f"Compose's container {container.name} on {hosts.name(node)} has data at {listed(targets)}, which "
-                f"{service.name} does not get; to use it, run '{shell_command('gary remove {}', spec.name)}' and "
-                "deploy with --take-over"
-            )
+        if not (container.number and (targets := _targets_left_behind(spec.name, container, service))):
+            continue
+        cause = f"Compose's container {container.name} on {hosts.name(node)} has data at {listed(targets)}"
+        if hosts.have_homes:  # A take-over leaves the container behind, and its data may have become Gary's.
+            remove = shell_command("gary remove {}", spec.name)
+            plan.warnings.append(f"{cause}; if that is newer than Gary's, run '{remove}' and deploy with --take-over")
+        else:
+            hosts.check_may_start_without(spec.name, f"{cause}, which {service.name} would not get", "add --take-over")
     keys = {mount.source for service in spec.services for mount in written_data(service) if _is_prefixed(mount)}
     names = {f"{spec.name}_{key}" for key in keys}
     if not keys or hosts.have_homes or any(each.name in names and not each.is_empty for _, each in search.volumes()):
@@ -232,12 +267,17 @@ def _is_prefixed(mount: Mount) -> bool:
 
 
 def _targets_left_behind(application: str, container: OtherContainer, service: Service) -> list[str]:
-    """Return where ``container`` has an anonymous volume, or another directory than the relative one of the file."""
-    relative = {mount.target for mount in written_data(service) if mount.beside}
+    """Return where ``container`` has an anonymous volume, or another directory than the relative one of the file.
+
+    Compose would give those to the service's next container, unless the file now has another mount there.
+    """
+    relative = {normpath(mount.target) for mount in written_data(service) if mount.beside}
+    replaced = {normpath(mount.target) for mount in service.mounts if not is_anonymous(mount)}
+    anonymous = anonymous_volumes(container).keys() - replaced
     return [
         each.target
         for each in container.mounts
-        if each.is_writable and (each.volume or each.target in relative)
+        if each.is_writable and (each.target in anonymous or (each.target in relative and not each.volume))
         if not any(each.has_source_of(application, mount) for mount in service.mounts)
     ]
 

@@ -20,7 +20,6 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, index_of, service_of
 from gary.spec import Mount, MountType, Spec, sources
 from gary.spec.host_data import EMPTY, host_path_of, written_data
-from gary.spec.limits import CREATE_HOST_PATH
 
 
 def place_at_existing_paths(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
@@ -58,10 +57,7 @@ def place_at_existing_paths(state: State, spec: Spec, found: PathSearchResult, h
                 _check_searched(mounts[path], eligible, found, hosts)
             elif home and home not in nodes:
                 problem = f"{path} has data on {hosts.named(nodes)}, but {group.name} needs it on {hosts.name(home)}"
-                if home in found.lacking.get(path, ()) and CREATE_HOST_PATH not in mounts[path].flags:
-                    hint = f"copy the data to {hosts.name(home)}, or create the directory there to start empty"
-                    raise CommandError(ErrorCode.REFUSED, f"cannot deploy {spec.name}: {problem}", hint)
-                plan.warnings.append(f"{problem}, where it may be empty")
+                hosts.check_may_start_without(spec.name, problem, f"copy it to {hosts.name(home)}")
 
 
 def _present_home(state: State, group: GroupSpec, planned: Mapping[str, NodeId]) -> NodeId:
