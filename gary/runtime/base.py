@@ -481,6 +481,14 @@ class LocalRuntime(Protocol):
 
 
 @runtime_checkable
+class KeepingRuntime(Protocol):
+    """Optional interface for a runtime that can stop a container and keep it. Test for it with ``isinstance``."""
+
+    async def halt(self, container_id: str, grace_s: float) -> Container | None:
+        """Like ``ContainerRuntime.stop``, but keep the container for ``start``. Return it, or None if it is gone."""
+
+
+@runtime_checkable
 class FreezingRuntime(Protocol):
     """Optional interface for a runtime that can freeze a container's processes. Test for it with ``isinstance``.
 

@@ -217,6 +217,9 @@ class DockerRuntime:
     async def stop(self, container_id: str, grace_s: float) -> None:
         await self._lifecycle.stop(container_id, grace_s)
 
+    async def halt(self, container_id: str, grace_s: float) -> Container | None:
+        return await self._lifecycle.halt(container_id, grace_s)
+
     async def main_processes(self, container_ids: Collection[str] | None = None) -> Mapping[str, int]:
         pids = {
             id: each.pid for id, each in self._inventory.details.items() if container_ids is None or id in container_ids

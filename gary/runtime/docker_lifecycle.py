@@ -243,6 +243,21 @@ class Lifecycle:
                 return False
         return True
 
+    async def halt(self, container_id: str, grace_s: float) -> Container | None:
+        try:
+            if (container := await self._inventory.inspect(container_id)) is None:
+                return None
+            grace = await self._run_pre_stop(container, math.ceil(grace_s))
+            async with self._connection.engine(grace + START_S_MAX) as docker:
+                await docker.containers.container(container_id).stop(t=grace)
+            return await self._inventory.inspect(container_id)
+        except ContainerMissing:
+            return None
+        except Refused as error:
+            if error.status == 404:
+                return None
+            raise StopFailed(shorten_error(error.detail)) from error
+
     async def stop(self, container_id: str, grace_s: float) -> None:
         grace = math.ceil(grace_s)
         try:

@@ -215,6 +215,15 @@ class MemoryEngine:
         if self._records.pop(container_id, None) is not None:
             self._changed()
 
+    def halt(self, container_id: str, grace_s: float, now: float) -> Container | None:
+        self._raise_if_down()
+        if self.start_error and container_id in self.living(now):
+            raise StopFailed(self.start_error)
+        if (record := self._records.get(container_id)) is None:
+            return None
+        self.stop_by_hand(container_id, now)  # An engine cannot tell its clients apart.
+        return self._state_at(record, now)
+
     def set_frozen(self, container_id: str, now: float, *, is_frozen: bool) -> bool:
         self._raise_if_down()
         if not self.can_freeze or container_id not in self.living(now):
@@ -417,6 +426,9 @@ class MemoryRuntime:
 
     async def stop(self, container_id: str, grace_s: float) -> None:
         self.engine.stop(container_id, grace_s, self._clock())
+
+    async def halt(self, container_id: str, grace_s: float) -> Container | None:
+        return self.engine.halt(container_id, grace_s, self._clock())
 
     async def set_frozen(self, container_id: str, *, is_frozen: bool) -> bool:
         return self.engine.set_frozen(container_id, self._clock(), is_frozen=is_frozen)

@@ -151,18 +151,31 @@ class ProcessRuntime(OwnLoop):
 
     @on_own_loop
     async def stop(self, container_id: str, grace_s: float) -> None:
+        while await self._end(container_id, grace_s, keeps=False):
+            pass  # It has waited for a ``halt``.
+
+    @on_own_loop
+    async def halt(self, container_id: str, grace_s: float) -> Container | None:
+        return await self._end(container_id, grace_s, keeps=True)
+
+    async def _end(self, container_id: str, grace_s: float, *, keeps: bool) -> Container | None:
+        """Stop a container, or wait for the stop that is in progress. Return the container if it still exists."""
+
+        def find() -> tuple[Record, Run | None] | None:
+            return next(iter(self._refresh(lambda record: record.id == container_id)), None)
+
         stop = self._stops.get(container_id)
         if stop is None:
-            present = next(iter(self._refresh(lambda record: record.id == container_id)), None)
-            if present is None:
-                return
-            stop = asyncio.create_task(self._stop(*present, grace_s))
+            if (present := find()) is None:
+                return None
+            stop = asyncio.create_task(self._stop(*present, grace_s, keeps=keeps))
             self._stops[container_id] = stop
             stop.add_done_callback(lambda done: self._stopped(container_id, done))
         await asyncio.wait([stop])
         if stop.cancelled():
             raise StopFailed("the runtime was closed")
         stop.result()
+        return (present := find()) and _container(*present)
 
     @streams_on_own_loop
     async def logs(
@@ -325,7 +338,7 @@ class ProcessRuntime(OwnLoop):
         self._changed()
         return _container(record, run)
 
-    async def _stop(self, record: Record, run: Run | None, grace_s: float) -> None:
+    async def _stop(self, record: Record, run: Run | None, grace_s: float, *, keeps: bool) -> None:
         await self._yield_to_loop()
         if run is not None:
             if grace_s > 0:
@@ -343,7 +356,8 @@ class ProcessRuntime(OwnLoop):
             if monitor is not None:
                 await asyncio.wait([monitor])
             await self._yield_to_loop()
-            self._records.remove(record)
+            if not keeps:
+                self._records.remove(record)
         except TimeoutError as error:
             raise StopFailed(f"its processes are still running {KILL_S_MAX:g} s after SIGKILL") from error
         except OSError as error:
