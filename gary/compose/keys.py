@@ -250,7 +250,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`ipvlan`, `host` and `none` are rejected."
         ),
         "driver_opts": Supported(
-            "Ignored. Gary warns about unknown options, and rejects options that would restrict access."
+            "Ignored. Gary rejects Docker's options that would restrict or redirect traffic, and warns about others."
         ),
         "attachable": Supported("Ignored: only the services of Gary applications can join a private network."),
         "labels": Supported("Ignored: Gary sets its own labels on the networks that it creates in engines."),
@@ -355,7 +355,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "scale": Supported("Same as `deploy.replicas`. If both are set, they must agree."),
         "profiles": Supported(
             "A service with profiles is skipped, with a warning, unless one of them is active. `--profile`, or else "
-            "`COMPOSE_PROFILES`, activates profiles, and `*` activates all."
+            "`COMPOSE_PROFILES`, activates profiles, and `*` activates all. A deploy that would skip a deployed "
+            "service is refused."
         ),
         "pull_policy": Supported(
             "`missing`, `never`, `always` or `build`. `daily`, `weekly`, `every_…` and `refresh` are treated as "
@@ -414,7 +415,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Containers that must succeed, one after another, before the service starts. Each becomes a "
             "[job](../concepts.md#jobs) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
             "named volumes and bind mounts. It runs again when these, its image or the hook change. If the "
-            "service has data, its old version stops first."
+            "service has data, its old version stops first. The service cannot list anonymous volumes."
         ),
         "pre_stop": Supported(
             "Commands that run before Gary stops a container, within `stop_grace_period`. The container is stopped "
@@ -728,7 +729,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "constraints": Supported(
             "`node.labels.NAME`, `node.id`, `node.hostname` (the node's name), `node.platform.os`, "
             "`node.platform.arch` or `engine.labels.NAME`, with `==` or `!=`. Every node satisfies any constraint on "
-            "`node.role`. Unlike in Swarm, label values, ids and host names are case-sensitive."
+            "`node.role`. Unlike in Swarm, label values, ids and host names are case-sensitive, and a deploy is "
+            "refused if that matters."
         ),
         "max_replicas_per_node": Supported("Default 0: no limit."),
         "preferences": Supported(""),

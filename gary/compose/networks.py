@@ -466,23 +466,23 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
 
 
 def with_ingress_networks(
-    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: WarnAt
+    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: object = None
 ) -> tuple[tuple[Service, ...], dict[str, Network]]:
     """Add a dedicated network to each service that has ingress ports but is only in shared networks.
 
     Ingress traffic must use one of the application's own networks, because not all of its nodes take part in a shared
     one. The new network is internal, so it gives the service no additional outbound access.
+
+    Raises ``Conflict`` for ingress ports of a service that has only internal networks.
     """
     networks, found = dict(declared), []
     for service in services:
         joined = [declared.get(name, Network(name)) for name in service.networks] if service.ingress else []
         if joined and all(network.internal for network in joined):
             ports = under(tree, "services", service.name, "ports") or tree
-            reason = (
-                f"the ingress ports are opened although all networks of {service.name} are internal; Compose "
-                "would not open them"
-            )
-            warn(ports.place, reason)
+            reason = f"all networks of {service.name} are internal, so Swarm would open its ports and Compose would not"
+            hint = "To keep them closed, remove them; to open them, add a network that is not internal"
+            raise Conflict(ports.place, reason, hint)
         if joined and all(network.external_name for network in joined):
             stem = f"ingress-{service.name}"[:_STEM_CHARACTERS_MAX]
             name = next(

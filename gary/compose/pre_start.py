@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from gary.compose import keys, values
-from gary.compose.errors import InvalidValue, Place, Problems, WarnAt
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.merge import merged_tables
 from gary.compose.readers import is_null, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
@@ -28,7 +28,7 @@ _OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data",
 
 
 def with_pre_start_jobs(
-    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems, warn: WarnAt
+    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems, warn: object = None
 ) -> tuple[Table, dict[str, str]]:
     """Return ``tree`` with a service for each hook, and a map from each new service to the one that has the hook.
 
@@ -53,7 +53,8 @@ def with_pre_start_jobs(
             services[job_name], owners[job_name], previous = Entry(hook.place, job), name, job_name
         services[name] = replace(entry, value=_after(previous, service))
         if previous and any(map(_is_anonymous, _volumes(service))):
-            warn(listed.place, f"the hooks of {name} do not see its anonymous volumes; give those a name to share them")
+            reason = f"the hooks of {name} would not see its anonymous volumes, as they do in Compose"
+            problems.add(listed.place, reason, "Give those volumes a name, or use a separate service as the job")
     return with_value(tree, "services", replace(written, entries=services)), owners
 
 

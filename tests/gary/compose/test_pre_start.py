@@ -77,15 +77,11 @@ def test_a_changed_hook_replaces_its_service() -> None:
     assert services_of(FILE)["web"] != services_of(FILE.replace("migrate --all", "migrate"))["web"]
 
 
-@pytest.mark.parametrize(
-    ("volume", "warning", "mounts"),
-    [("/data", "do not see its anonymous", 0), ("/a:/data", "", 1)],
-)
-def test_what_differs_from_compose_for_the_data_is_a_warning(volume: str, warning: str, mounts: int) -> None:
-    text, found = f"services: {{a: {{image: x, volumes: ['{volume}'], pre_start: [{{}}, {{}}]}}}}", []
-    spec = load(Path("/srv/app/compose.yaml"), {}, text=text, warn=found.append)
-    assert [warning in each.reason for each in found] == [True] * bool(warning)
-    assert len(spec.service("a-pre-start-1").mounts) == mounts
+def test_hooks_share_the_mounts_of_their_service_or_the_file_is_rejected() -> None:
+    text = "services: {a: {image: x, volumes: ['/a:/data'], pre_start: [{}, {}]}}"
+    assert len(services_of(text)["a-pre-start-1"].mounts) == 1
+    with pytest.raises(ComposeErrors, match="would not see its anonymous volumes"):
+        services_of(text.replace("/a:", ""))
 
 
 def test_a_skipped_service_has_no_hooks() -> None:
