@@ -18,6 +18,7 @@ from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachab
 from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy.deploy_host_check import host_warnings
 from gary.core.commands.deploy.global_limit import check_global_limit
+from gary.core.commands.deploy.letter_case import check_letter_case
 from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.earlier_specs import (
     refusing_bad_specs,
@@ -100,6 +101,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
+        check_letter_case(spec, rooms)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
 
     async def store(command: Command) -> tuple[Spec, Json]:
