@@ -176,7 +176,7 @@ def _with_hooks(
     app: str, tree: Table, assembly: Assembly, left_out: frozenset[str], renamed: Mapping[str, str]
 ) -> Table:
     tree, owners = with_pre_start_jobs(
-        tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems, assembly.warn
+        tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems
     )
     for job, owner in owners.items():
         if lookup := assembly.lookups.get(renamed.get(owner, owner)):
@@ -217,7 +217,7 @@ def _application(
                 f"no service mounts {source[:64]!r}",
                 "Spell the volume or path as it appears under the service's volumes",
             )
-    services, networks = with_ingress_networks(services, networks, tree, warn)
+    services, networks = with_ingress_networks(services, networks, tree)
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[key] for key in sorted(joined & networks.keys()) if has_custom_settings(networks[key]))
     spec = Spec(name, services, resilience, special, backup=read_backup(gary, declarations, problems))

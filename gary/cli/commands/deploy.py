@@ -176,6 +176,7 @@ def deploy(
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
+    from gary.cli.skipped_services import check_none_is_deployed
     from gary.cli.take_over import plan_take_over
     from gary.cli.unsaved_data import with_unsaved_data_warnings
     from gary.spec import to_json
@@ -183,6 +184,7 @@ def deploy(
 
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = read_application(choice, client(context))
+    check_none_is_deployed(found, client(context))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
