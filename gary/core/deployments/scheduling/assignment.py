@@ -395,6 +395,8 @@ def is_dispensable(state: State, view: ClusterView) -> bool:
     if state.drill:
         return False
     entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*stopped_slots(state).values()}
+    # A node that keeps the container of a stopped slot must hear of its start or removal.
+    entries |= {each.node for each in state.promises if each.old_run and each.state is PromiseState.WITHDRAWN}
     if state.runs_on(view.node) or view.node in entries or (state.take_over and state.take_over.node == view.node):
         return False
     members = staying_members(state, view)
