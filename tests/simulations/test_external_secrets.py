@@ -259,10 +259,10 @@ def test_an_unused_secret_survives_the_loss_of_any_two_nodes(former_users: tuple
     assert values(cluster) == [b"first"] * 3
 
 
-def test_an_unused_secret_from_an_older_release_gets_its_copies_when_the_last_node_is_upgraded() -> None:
+def test_an_unused_secret_from_the_previous_release_gets_its_copies_when_the_last_node_is_upgraded() -> None:
     cluster = cluster_of(4, 1)
     for host in cluster.hosts:
-        replace_with_release(cluster, host, "0.16.0")
+        replace_with_release(cluster, host, "0.17.0")
     cluster.run(10.0)
     put(cluster, b"first")
     for host in cluster.hosts:
