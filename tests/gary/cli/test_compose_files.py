@@ -29,7 +29,7 @@ FILES = {
 def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commands: PreparedCommands) -> None:
     write(tmp_path / "shop", FILES)
     monkeypatch.chdir(tmp_path / "shop")
-    commands.answers = {"deploy": DEPLOYED}
+    commands.answers = {"deploy": DEPLOYED, "status": {"slots": [], "services": []}}
 
 
 def deployed(commands: PreparedCommands) -> list[Spec]:
