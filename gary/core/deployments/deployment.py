@@ -384,6 +384,7 @@ class Deployment:
             self._record_adopted_homes(now)
             self._revoke_banned_keys(now)
             self._deploys.apply_pending(now)
+            self._deploys.merge(now)
             self._deploys.roll_back(now)
             self._deploys.propagate_secrets(now, wake_up)
             self.data_gate.advance(wake_up)
