@@ -73,6 +73,11 @@ async def plan_data(
     stopping = {container.id for container in take_over.containers} if take_over else ()
     existing_data.check_no_other_instance(state, spec, search, hosts, stopping)
     if take_over is not None:
+        if deployment is None:
+            from gary.core.commands.deploy.left_files import with_left_files
+
+            take_over = await with_left_files(here, spec, take_over)
+            deployment = still_to_deploy(here, spec.name, granted)
         return await plan_mounts(here, spec, deployment, command, seeding, None, take_over), seeding, take_over
     existing_data.report_unasked(spec, search, hosts, seeding)
     if deployment is None and not command.is_confined:
