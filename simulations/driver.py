@@ -424,13 +424,15 @@ class Driver:
         return container
 
     def _stop_container(self, host: Host, life: int, effect: StopContainer) -> None:
+        keeps = getattr(effect, "keeps", False)  # Releases before 0.18 have no such field.
+        end = host.engine.halt if keeps else host.engine.stop
         self._clock.after(
             host.timing.stop(),
             self._operate,
             host,
             life,
             effect.operation,
-            lambda: host.engine.stop(effect.container_id, effect.grace_s, self._clock.now),
+            lambda: end(effect.container_id, effect.grace_s, self._clock.now),
         )
 
     def _operate(self, host: Host, life: int, operation: int, act: Callable[[], Container | None]) -> None:
