@@ -13,7 +13,6 @@ from gary.core.deployments.scheduling.placement import (
     CONTAINER_LIMIT,
     NO_CPU,
     NO_MEMORY,
-    case_mismatches,
     is_suitable,
     objection,
     refusal,
@@ -67,11 +66,7 @@ def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
         if checked.mode is Mode.GLOBAL
         for warning in _global_service_warnings(checked, rooms)
     ]
-    return found + [
-        f"{checked.name}: {warning}"
-        for checked in spec.services
-        for warning in case_mismatches(checked.constraints, rooms)
-    ]
+    return found
 
 
 def _global_service_warnings(service: Service, rooms: Sequence[AvailableResources]) -> list[str]:
