@@ -460,8 +460,8 @@ class Cluster:
         """Join ``host`` to the cluster of ``other``."""
         return self.command(host, "join", {"token": self.invite(other), "peer": other.address})
 
-    def deploy(self, host: Host, spec: Spec) -> Reply:
-        return self.command(host, "deploy", {"spec": to_json(spec)})
+    def deploy(self, host: Host, spec: Spec, **flags: bool) -> Reply:
+        return self.command(host, "deploy", {"spec": to_json(spec), **flags})
 
     def upload(self, host: Host, ticket: Ticket, content: Content) -> None:
         """Upload ``content`` through ``host`` to the node that issued ``ticket``. Raises ``CommandError``."""

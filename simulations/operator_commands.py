@@ -91,7 +91,8 @@ class CommandExecution:
         self.host = host
         self._cluster = cluster
         self._operation = operation
-        self._arguments = arguments
+        # The operator insists, so that both sides of a partition create data.
+        self._arguments = {**arguments, "new_data": True} if operation == "deploy" else arguments
         self._entropy = entropy
         self._images = images
         spec = from_json(arguments["spec"]) if operation == "deploy" else None

@@ -124,14 +124,14 @@ def planted(spec: Spec) -> Spec:
     return replace(spec, services=tuple(map(with_files, spec.services)))
 
 
-def deployed(cluster: Cluster, host: Host, spec: Spec) -> Mapping[str, Any]:
+def deployed(cluster: Cluster, host: Host, spec: Spec, **flags: bool) -> Mapping[str, Any]:
     """Set the external secrets, upload the blobs and deploy ``spec`` through ``host``. Raises ``CommandError``."""
     for file in external_files(spec):
         cluster.answer(host, "deploy", {"spec": to_json(external(file.external))})
     artifacts = LocalArtifacts(
         lambda node, ticket, blob: cluster.upload(host, ticket, blob), lambda line: None, blobs=blobs_of(spec)
     )
-    return cluster.operator(host).deploy({"spec": to_json(spec)}, artifacts)
+    return cluster.operator(host).deploy({"spec": to_json(spec), **flags}, artifacts)
 
 
 def cluster_of(count: int, seed: int, *, upgraded_from: str = "", **options: Any) -> Cluster:
@@ -189,13 +189,13 @@ def is_whole(cluster: Cluster, host: Host, app: str = "shop") -> bool:
     return bool(cluster.answer(host, "status", {"app": app})["state"] == "whole")
 
 
-def settled(cluster: Cluster, spec: Spec, host: Host | None = None) -> Cluster:
+def settled(cluster: Cluster, spec: Spec, host: Host | None = None, **flags: bool) -> Cluster:
     """Deploy ``spec`` and wait until it has converged."""
     host = host or cluster.hosts[0]
     if blobs_of(spec):
-        deployed(cluster, host, spec)
+        deployed(cluster, host, spec, **flags)
     else:
-        reply = cluster.deploy(host, spec)
+        reply = cluster.deploy(host, spec, **flags)
         assert reply.error is None, reply.error
     assert cluster.run_until(lambda: is_whole(cluster, host, spec.name), 30.0, 0.5)
     cluster.run(2.0)

@@ -417,11 +417,11 @@ def test_a_bad_version_deployed_on_the_other_side_of_a_partition_causes_no_data_
     others = cluster.hosts[3:]
     cluster.partition(cluster.hosts[:3], others)
     cluster.run(15.0)
-    home = database(settled(cluster, DATABASE))
+    home = database(settled(cluster, DATABASE, new_data=True))
     for host in cluster.hosts:
         host.engine.behave("bad", Behaviour(ends_after_s=0.2))
     bad = replace(DATABASE, services=(replace(DATABASE.services[0], image="bad"),))
-    assert cluster.deploy(others[0], bad).error is None
+    assert cluster.deploy(others[0], bad, new_data=True).error is None
     cluster.run(20.0)
     cluster.heal()
     cluster.run(60.0)
@@ -471,10 +471,10 @@ def test_an_update_keeps_a_slot_with_its_second_data_copy_while_the_first_is_dow
     first_side, second_side = cluster.hosts[:3], cluster.hosts[3:]
     cluster.partition(first_side, second_side)
     cluster.run(15.0)
-    assert cluster.deploy(first_side[0], DATABASE).error is None
+    assert cluster.deploy(first_side[0], DATABASE, new_data=True).error is None
     cluster.run(5.0)
     first = database(cluster)
-    assert cluster.deploy(second_side[0], DATABASE).error is None
+    assert cluster.deploy(second_side[0], DATABASE, new_data=True).error is None
     cluster.run(5.0)
     cluster.kill(first)
     cluster.heal()

@@ -34,10 +34,11 @@ from gary.core.commands.mounts.initial_contents import (
     MountPlan,
 )
 from gary.core.commands.mounts.path_search import PathSearchResult
+from gary.core.commands.new_data import check_deploy_may_create_data
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
 from gary.core.commands.operators import parse_credential
-from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.preconditions import check_not_expelled, check_not_on_hold
 from gary.core.commands.replies import status_json
 from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
@@ -98,10 +99,12 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     size_warnings = check_global_limit(None if deployment is None else deployment.state.spec, spec, rooms)
     take_over = None
     if is_restore:  # Its mounts were planned when it was first deployed.
+        check_not_on_hold(here, f"restore {spec.name}")
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
         check_letter_case(spec, rooms)
+        await check_deploy_may_create_data(here, command, spec)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
 
     async def store(command: Command) -> tuple[Spec, Json]:

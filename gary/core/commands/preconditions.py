@@ -6,6 +6,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import BOOT_GRACE_S
 from gary.core.deployments.documents.state import State
+from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 
@@ -33,6 +34,12 @@ def check_not_expelled(here: CommandedNode) -> None:
     if here.is_expelled:
         message = "this node was expelled from its cluster, so the change would not reach any other node"
         raise CommandError(ErrorCode.REFUSED, message, "run the command on another node")
+
+
+def check_not_on_hold(here: CommandedNode, action: str) -> None:
+    """Raise ``CommandError`` if this node is on hold, so that its documents and data may be outdated."""
+    if here.is_on_hold:
+        raise CommandError(ErrorCode.REFUSED, f"cannot {action}: {ON_HOLD}", f"use another node; {HOLD_OVERRIDE}")
 
 
 async def wait_for_first_listing(here: CommandedNode) -> None:

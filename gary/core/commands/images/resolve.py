@@ -10,9 +10,10 @@ replication and backups without data.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, replace
 
+from gary import operations as ops
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import to_deploy
@@ -28,6 +29,7 @@ from gary.core.commands.images.member_engines import (
 )
 from gary.core.commands.images.moved_tags import moved_tag
 from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
+from gary.core.commands.new_data import check_deploy_may_create_data, reason_to_doubt
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.content.artifacts import variant_for
@@ -75,7 +77,9 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     state = State() if deployment is None else deployment.state
     # A service that is not deployed yet has no image to keep.
     kept = {service: running for service, running in kept.items() if running or service in state.services}
-    resolution = _Resolution(context, state, client_images, blobs, kept)
+    is_in_doubt = command.operation is ops.RESOLVE and not state.drill and reason_to_doubt(here, command, spec.name)
+    added = {each.name for each in spec.services if is_in_doubt and each.image} - state.services.keys()
+    resolution = _Resolution(context, state, client_images, blobs, kept, added)
     # What a member's engine has under a name may be the image of another application.
     unknown = ImageSources(members={} if command.is_confined else None)
     sources = {
@@ -83,6 +87,9 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         for n in image_requests
     }
     await here.tasks.all_of({n: resolution.add(image_requests[n], sources[n], logins.get(n)) for n in image_requests})
+    if added:  # A dry run pulls nothing, so it refuses only what it knows.
+        with_volumes = [name for name in added if resolution.declared.get(name, not is_dry_run)]
+        await check_deploy_may_create_data(here, command, spec, with_volumes)
     hint = "run 'gary doctor' on that node for details; nothing was deployed"
     with failing_as(
         ErrorCode.UNAVAILABLE, f"{here.settings.name} cannot accept the upload of images and files: ", hint
@@ -91,9 +98,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     if spec.backup or any(service.replicate for service in spec.services):
         from gary.core.commands.uncovered_data import check_replicated_data, uncovered_data_warnings
 
-        found = {name: volumes for name, volumes in answer.get("volumes", {}).items() if volumes is not None}
-        check_replicated_data(state, spec, resolution.declared | found, is_dry_run=is_dry_run)
-        if warnings := uncovered_data_warnings(state, spec, resolution.declared | found):
+        check_replicated_data(state, spec, resolution.declared, is_dry_run=is_dry_run)
+        if warnings := uncovered_data_warnings(state, spec, resolution.declared):
             answer["warnings"] = warnings
     if state.drill:
         answer["is_drill"] = True
@@ -134,10 +140,19 @@ def _image_request(service: Service, hosts: tuple[Capabilities, ...], deployment
 
 
 class _Resolution:
-    """Collects the results of all image lookups, and determines what the client must upload."""
+    """Collects the results of all image lookups, and determines what the client must upload.
+
+    ``inspected``: services whose image's volumes are needed in ``declared``, whatever their settings.
+    """
 
     def __init__(
-        self, context: LookupContext, state: State, at_hand: Mapping[str, Pin], blobs: Sequence[Blob], kept: KeptImages
+        self,
+        context: LookupContext,
+        state: State,
+        at_hand: Mapping[str, Pin],
+        blobs: Sequence[Blob],
+        kept: KeptImages,
+        inspected: Collection[str],
     ) -> None:
         self.declared: dict[str, tuple[str, ...]] = {}
         """The volumes of each service's image, as far as the lookups have shown them."""
@@ -145,6 +160,7 @@ class _Resolution:
         self._state = state
         self._client_images = at_hand
         self._kept = kept
+        self._inspected = inspected
         self._moved_tags: dict[str, Json] = {}
         self._services: dict[str, Json] = {}
         self._volumes: dict[str, list[str] | None] = {}
@@ -170,13 +186,16 @@ class _Resolution:
             service, pin = request.service, results[request.service.name].pin
             if needs_volumes(self._state, service, pin):
                 self._volumes[service.name] = None
+            if service.name in self._volumes or service.name in self._inspected:
                 hosts = (here.advertising.room().abilities, *request.hosts)
                 if pin and (
                     variant := next(filter(None, (variant_for(pin, service.platform, h) for h in hosts)), None)
                 ):
                     users.setdefault(Image(name, pin, variant.platform), []).append(service.name)
         volumes = await here.tasks.all_of({image: find_volumes(self._context, image, login) for image in users})
-        self._volumes |= {service: volumes[image] for image, services in users.items() for service in services}
+        by_service = {service: volumes[image] for image, services in users.items() for service in services}
+        self._volumes |= {service: paths for service, paths in by_service.items() if service in self._volumes}
+        self.declared |= {service: tuple(paths) for service, paths in by_service.items() if paths is not None}
 
     def _record(self, name: str, results: Mapping[str, ResolvedImage]) -> None:
         for service, resolved in results.items():
