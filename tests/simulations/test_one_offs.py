@@ -263,7 +263,6 @@ def test_a_service_that_is_not_deployed_runs_where_the_data_is_and_stays_out_of_
     assert "no such service 'tool'" in Run(cluster, other, "tool").error
     run = Run(cluster, other, "tool", spec=to_json(Spec("shop", (replace(tool, networks=("default", "own")),)))).start()
     assert (run.node, len(run.request.attachments), run.request.replicated is None) == (home, 2, False)
-    assert [warning.partition(",")[0] for warning in run.status["warnings"]] == ["no replica uses reports"]
     status = cluster.answer(other, "status", {"app": "shop"})
     assert (status["generation"], [service["name"] for service in status["services"]]) == (1, ["web"])
     assert status["one_offs"] == [{"name": "tool-run1", "node": home.name}]

@@ -62,6 +62,10 @@ def run(
         list[Path] | None,
         typer.Option(metavar="FILE", help="File with variables for interpolating the Compose file. Repeatable."),
     ] = None,
+    new_data: Annotated[
+        bool,
+        typer.Option("--new-data", help="Create a volume that only runs use, even if another host may have it."),
+    ] = False,
     _as_always: Annotated[bool, typer.Option("--rm", "--no-deps", hidden=True)] = False,
 ) -> None:
     """Run a command once in a new container of a service, and exit with its exit code.
@@ -94,6 +98,7 @@ def run(
         "tty": stdio.is_terminal,
         "stdin": stdio.has_input,
     }
+    arguments |= {"new_data": True} if new_data else {}  # Older agents reject it.
     choice = ComposeSelection(files or (), env_file or (), (), app.lower(), service)
     if detach:
         run_detached(client(context), arguments, choice)

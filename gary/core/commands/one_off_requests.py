@@ -5,16 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from functools import partial
 
+from gary import operations as ops
 from gary.core.commands.command import Command
 from gary.core.commands.deployments import parse_spec, permitted
 from gary.core.commands.earlier_specs import VERSION_SIZE_BYTES
 from gary.core.commands.mounts.application_directory import with_planned_sources
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.preconditions import check_is_application, check_not_expelled
+from gary.core.commands.preconditions import check_is_application, check_not_expelled, check_not_on_hold
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.jobs.one_off_plans import NoPlace, Place, place_of
+from gary.core.deployments.jobs.one_off_plans import DataOutOfReach, NoPlace, Place, place_of
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.placement import is_suitable, supports
 from gary.core.deployments.scheduling.suitability import fault_fitness
@@ -41,6 +42,7 @@ async def read_request(here: CommandedNode, command: Command, deployment: Deploy
     check_is_application(deployment)
     check_not_expelled(here)
     state, name = deployment.state, command["service"]
+    check_not_on_hold(here, f"run {name}")
     spec, networks = state.spec, tuple[Network, ...]()
     if spec is not None and command["spec"] is not None:
         given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
@@ -63,11 +65,18 @@ async def read_request(here: CommandedNode, command: Command, deployment: Deploy
     slot = ""
     if command.arguments.get("index") is not None:
         slot = find_slot(state, view, here.cluster.display_name, name, command["index"])
+    may_start_empty = command.has_flag("new_data") or command.operation is ops.RESOLVE_RUN  # That one only uploads.
     try:
-        place = place_of(state, view, service, slot)
+        place = place_of(state, view, service, slot, may_start_empty=may_start_empty)
         return OneOffRequest(service, networks, place, _choose_node(here, command, deployment, service, place))
     except NoPlace as error:
         raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: {error}", "see 'gary status'") from error
+    except DataOutOfReach as error:
+        host, where = here.cluster.display_name(error.node), f"does not have {error.needs}"
+        cause = f"its data in {error.source} is on {host}, which {where if error.needs else 'is down or not a member'}"
+        fix = f"use 'gary move' to bring {error.needs} there" if error.needs else "try again when that host is back"
+        hint = f"{fix}; to continue on another host without that data, which is kept, add --new-data"
+        raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: {cause}", hint) from error
 
 
 def _choose_node(
@@ -83,7 +92,7 @@ def _choose_node(
     chosen = command.arguments.get("node")
     local = (node for node in place.preferred if node == here.node)
     others = rendezvous(service.name, members)
-    # Data without a home is found again only if the order never changes.
+    # Runs that begin at once must claim new data for the same node. Gary 0.17 has left its data there too.
     ranked = sorted((*local, *place.preferred, *others), key=lambda node: fault_fitness(view, node, service).grade)
     for node in (chosen, *(others if place.homeless else ranked)):
         room = here.cluster.room(node) if isinstance(node, str) and node in members else None

@@ -15,10 +15,11 @@ from dataclasses import asdict, replace
 
 from gary import formats
 from gary import operations as ops
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command, Json, save
 from gary.core.commands.container_streams import describe_owner, forwarded_owner
 from gary.core.commands.deployments import parse_spec
 from gary.core.commands.images.resolve import resolve
+from gary.core.commands.new_data import check_may_create_data
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.one_off_requests import OneOffRequest, read_request, with_overrides
@@ -27,6 +28,7 @@ from gary.core.commands.preconditions import is_peer
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.content.io_requests import OfferContainer
 from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.data.run_volumes import claim_for_run
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.one_off_plans import as_one_off
 from gary.core.deployments.jobs.one_offs import OneOffPlan, OneOffStage
@@ -94,9 +96,13 @@ class OneOffs:
         if command["spec"] is not None:
             command = await with_external_secrets(here, command, parse_spec(command, deployment))
         request = await read_request(here, command, deployment)
-        if reason := _obstacle(here, deployment, request):
-            message = f"cannot run {request.service.name} now: {reason}"
-            raise CommandError(ErrorCode.CONFLICT, message, "nothing has run; try again later")
+        _check_no_obstacle(here, deployment, request)
+        if request.place.homeless and deployment.state.format >= formats.HOMES:
+            check_may_create_data(here, command, deployment.name, [request.service.name])
+            claim_for_run(deployment.state, draft := deployment.document.draft(), request.place.homeless, here.node)
+            await save(here, command, deployment, draft)
+            request = await read_request(here, command, deployment)
+            _check_no_obstacle(here, deployment, request)
         session = _Session(here, command, deployment, request)
         self._sessions[session.id] = session
         work = here.tasks.start(session.follow())
@@ -145,10 +151,6 @@ class _Session:
             first = 100 * (100 + zlib.crc32(here.node.encode()) % 899)
         self.id, self.owner, self.deployment = here.random_hex(_ID_SIZE_BYTES), forwarded_owner(command), deployment
         self._here, self._responder, self._changed = here, command.responder, Future[None]()
-        self._warnings = [
-            f"no replica uses {source}, so its data stays on {here.settings.name} and a later run may not find it"
-            for source in place.homeless
-        ]
         plan = OneOffPlan(service, request.networks, place.data_slots, place.network_owner)
         self.run = deployment.slot_supervisor.one_offs.begin(
             deployment.state, plan, lambda run: self._changed.set(), first
@@ -211,12 +213,7 @@ class _Session:
     def _send_status(self, ticket: Ticket | None) -> None:
         here, run = self._here, self.run
         status: Json = {"id": self.id, "node": here.node, "node_name": here.settings.name, "slot": run.slot}
-        status |= {
-            "stage": run.stage.value,
-            "reason": run.reason,
-            "warnings": self._warnings,
-            "detached": self.is_detached,
-        }
+        status |= {"stage": run.stage.value, "reason": run.reason, "detached": self.is_detached}
         if run.stage is OneOffStage.CREATED and ticket is not None:
             status["ticket"] = asdict(ticket)
         if run.stage is OneOffStage.EXITED and run.container is not None:
@@ -226,6 +223,12 @@ class _Session:
 
     def tell(self, message: str) -> None:
         self._here.events.tell("run", message, deployment=self.deployment.name, slot=self.run.slot)
+
+
+def _check_no_obstacle(here: CommandedNode, deployment: Deployment, request: OneOffRequest) -> None:
+    if reason := _obstacle(here, deployment, request):
+        message = f"cannot run {request.service.name} now: {reason}"
+        raise CommandError(ErrorCode.CONFLICT, message, "nothing has run; try again later")
 
 
 def _obstacle(here: CommandedNode, deployment: Deployment, request: OneOffRequest) -> str:

@@ -18,6 +18,7 @@ from gary.core.deployments.data.data_places import data_names, stopped_slots, st
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.home_records import release, released_with
 from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.data.run_volumes import run_data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
@@ -188,3 +189,6 @@ def check_no_data_left_behind(deployments: Collection[Deployment], node: NodeId)
         if any(node in stopped_slots(deployment.state).values() for deployment in deployments):
             hint += "; anonymous volumes move only with a running replica, so use 'gary start' or 'gary scale' first"
         raise CommandError(ErrorCode.REFUSED, message, hint)
+    if left := [f"{name} of {each.name}" for each in deployments for name in run_data_on(each.state, node)]:
+        message = f"cannot leave: {listed(left)}, which 'gary run' has written, would be left behind on this host"
+        raise CommandError(ErrorCode.REFUSED, message, "copy what you still need, and add --abandon-data")

@@ -9,6 +9,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
 from gary.core.deployments.data.data_places import all_copies, stored_data, where
+from gary.core.deployments.data.run_volumes import run_data_on
 from gary.core.deployments.documents.state import State
 from gary.core.io.io_requests import RemoveVolume, VolumesSeen
 from gary.errors import CommandError, ErrorCode
@@ -68,6 +69,7 @@ def _is_known(here: CommandedNode, volume: Volume) -> bool:
     homes = here.retained_data.of(id) if deployment is None else all_copies(deployment.state)
     mounts = () if deployment is None else (m for service in deployment.state.services.values() for m in service.mounts)
     sources = {source for home in homes for source in home.sources} | {mount.source for mount in mounts}
+    sources.update(() if deployment is None else run_data_on(deployment.state, here.node))
     return volume.name in names_of(sources, volume.application)
 
 
@@ -78,6 +80,7 @@ def _row(here: CommandedNode, runtime: str, volume: Volume) -> Json:
     needs = ((each, slots_needing(each.state, here.node, volume)) for each in filter(None, (own, *others)))
     deployment, slots = next((need for need in needs if need[1]), (own, []))
     name = "" if deployment is None else deployment.name
+    of_runs = () if own is None else names_of(run_data_on(own.state, here.node), own.name)
     return {
         "name": volume.name,
         "runtime": runtime,
@@ -88,7 +91,7 @@ def _row(here: CommandedNode, runtime: str, volume: Volume) -> Json:
         "anonymous": volume.is_anonymous,
         "in_use": volume.in_use,
         "needed_by": slots,
-        "is_newest": bool(slots) or _is_retained(here, volume),
+        "is_newest": bool(slots) or volume.name in of_runs or _is_retained(here, volume),
     }
 
 

@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import slots_on_same_host
 from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.data.run_volumes import node_with
 from gary.core.deployments.data.volume_locations import overlaps
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.assignment import live_promises
+from gary.core.deployments.scheduling.assignment import live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, drills, has_home, sources
@@ -22,12 +23,19 @@ class NoPlace(Exception):
     """No node can run the one-off container. The message says why."""
 
 
+class DataOutOfReach(Exception):
+    """Earlier runs have written ``source`` on ``node``, which is down, or lacks the container's other ``needs``."""
+
+    def __init__(self, source: str, node: NodeId, needs: str) -> None:
+        self.source, self.node, self.needs = source, node, needs
+
+
 @dataclass(frozen=True, slots=True)
 class Place:
     """Where a one-off container runs: on ``node`` if that is set, and otherwise preferably on one of ``preferred``.
 
     ``data_slots`` and ``network_owner`` are as in ``OneOffPlan``. ``homeless``: the volumes and directories that it
-    writes, and that no replica has on a known node.
+    writes, and whose home its node must become first.
     """
 
     node: NodeId = ""
@@ -37,10 +45,13 @@ class Place:
     homeless: tuple[str, ...] = ()
 
 
-def place_of(state: State, view: ClusterView, service: Service, slot: Slot = "") -> Place:
+def place_of(
+    state: State, view: ClusterView, service: Service, slot: Slot = "", *, may_start_empty: bool = False
+) -> Place:
     """Return where to run a container of ``service``, which need not be deployed. Raises ``NoPlace``.
 
-    ``slot``: the replica whose node and data the user has chosen, if any.
+    ``slot``: the replica whose node and data the user has chosen, if any. ``may_start_empty``: data that only
+    runs write may get a new home if it is out of reach.
     """
     own = slot or f"{service.name}/1"
     used = (*sources(service), *sources(service, read_only=True))
@@ -48,24 +59,33 @@ def place_of(state: State, view: ClusterView, service: Service, slot: Slot = "")
     closest = (own, *slots_on_same_host(state, own))
     data = [home for other in writers if has_home(other) and (home := _slot_with_data(state, other, closest))]
     nodes = {each: stored_data(state)[each].node for each in data}
+    names = [service.name, *(other.name for other in writers)]
+    running = sorted((each for each in state.active_promises if service_of(each) in names), key=slot_order)
+    kept = [other for other in writers if other.name in map(service_of, (*data, *running))]
+    written = sources(service) if has_home(service) else ()
+    of_runs = [item for item in written if not any(overlaps(sources(each), [item]) for each in kept)]
     for claim in state.locations.used_by(own, service):
-        if claim.node and not state.locations.is_written(claim.name):
+        is_of_runs = overlaps([claim.name], state.locations.names(of_runs))
+        if claim.node and not state.locations.is_written(claim.name) and not is_of_runs:
             nodes[claim.name] = claim.node
     owner = _running_slot(state, view, service.network_of, closest) if service.network_of else ""
     for bound in (owner, slot):
         if promises := live_promises(state, view, bound) if bound and bound not in nodes else ():
             nodes[bound] = promises[0].node
+    for source in of_runs:
+        if home := node_with(state, source):
+            is_in_reach = home in live_members(state, view) and set(nodes.values()) <= {home}
+            if not is_in_reach and not may_start_empty:
+                raise DataOutOfReach(source, home, " and ".join(nodes) if home in view.alive else "")
+            nodes |= {source: home} if is_in_reach else {}
     if len(set(nodes.values())) > 1:
         raise NoPlace(f"it needs {' and '.join(nodes)}, which are on different nodes")
     groups = {group.id: group for each in data if (group := group_with(state, each))}
     if len(groups) > 1 or any(owner and owner not in group.slots for group in groups.values()):
         raise NoPlace(f"it needs {' and '.join(nodes)}, which fail over separately")
     node = next(iter(nodes.values()), "")
-    names = [service.name, *(other.name for other in writers)]
-    running = sorted((each for each in state.active_promises if service_of(each) in names), key=slot_order)
     preferred = tuple(promise.node for each in running for promise in live_promises(state, view, each))
-    kept = [other for other in writers if other.name in map(service_of, (*data, *running))]
-    homeless = tuple(item for item in sources(service) if not any(overlaps(sources(each), [item]) for each in kept))
+    homeless = tuple(source for source in of_runs if source not in nodes)
     return Place(node, preferred, (*data, *_neighbours(state, node, data)), owner, homeless)
 
 

@@ -24,6 +24,7 @@ from gary.core.deployments.networks.attachments import NetworkAttachments, netwo
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.io.io_requests import RemoveVolume
+from gary.core.trust.hold_texts import ON_HOLD
 from gary.identity import ONE_OFF_INDEX, ONE_OFF_SUFFIX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import EndpointMode, Network, Service
@@ -195,6 +196,8 @@ class OneOffs:
         runtime = here.engines.runtime_for(service)
         if runtime is None or here.engines.away_since(runtime) is not None:
             run.set(OneOffStage.ENDED, "the container engine is down")
+        elif here.is_on_hold:
+            run.set(OneOffStage.ENDED, ON_HOLD)
         elif (missing := self._missing(state, run, attached)) is not None:
             run.set(OneOffStage.ENDED if missing.is_failing else run.stage, missing.reason)
         elif self._operations.may_start(service, attached):
