@@ -466,7 +466,7 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
 
 
 def with_ingress_networks(
-    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: object = None
+    services: Sequence[Service], declared: Mapping[str, Network], tree: Table
 ) -> tuple[tuple[Service, ...], dict[str, Network]]:
     """Add a dedicated network to each service that has ingress ports but is only in shared networks.
 

@@ -28,7 +28,7 @@ _OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data",
 
 
 def with_pre_start_jobs(
-    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems, warn: object = None
+    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems
 ) -> tuple[Table, dict[str, str]]:
     """Return ``tree`` with a service for each hook, and a map from each new service to the one that has the hook.
 
