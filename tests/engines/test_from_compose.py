@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from dataclasses import replace
 
 import pytest
 
@@ -10,6 +12,7 @@ from tests.engines.agents import CLI_TIMEOUT_S
 from tests.engines.engines import IMAGE
 from tests.engines.namespaces import run
 from tests.engines.requirement import docker_compose
+from tests.programs import images
 
 pytestmark = pytest.mark.engine
 
@@ -102,8 +105,16 @@ def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hos
         laptop.machine.outside(project / "checkout" / "files").mkdir()
         laptop.machine.outside(project / "checkout" / "files" / "starts").write_text("sample\n")
 
+        home.docker("exec", "shop-web-1", "sh", "-c", "mkdir -p /srv/db /tmp; touch /srv/db/dump.rdb /srv/a /tmp/b")
+        refused = laptop.agent.run("deploy", checkout, "--take-over")
+        assert (refused.exit_code, under_compose(home)) == (REFUSED, ["db", "web"]), refused.talk
+        assert "shop-web-1 has the data of Redis in /srv/db" in refused.talk
+        home.docker("exec", "shop-web-1", "rm", "-r", "/srv/db")
+
         done = laptop.agent.run("deploy", checkout, "--take-over")
         assert done.exit_code == 0, done.talk
+        assert re.findall(r"\S+ has \d+ files? in: .*", done.talk) == ["shop-web-1 has 1 file in: /srv/a"]
+        assert "A /srv/a" in home.docker("diff", "shop-web-1")
         assert "Stop shop-web-1, shop-db-1, in that order" in done.talk
         assert hosts.running()[home.name] == ["db/1", "web/1"]
         assert under_compose(home) == []
@@ -144,6 +155,30 @@ def test_a_take_over_that_cannot_prepare_leaves_compose_running_and_a_retry_take
         assert "gary-" not in home.docker("network", "ls")
         compose(home, path, "up", "--detach", "--force-recreate")
         assert len(home.docker("exec", "shop-db-1", "cat", "/named/starts").split()) == 3
+
+
+@pytest.mark.soak
+def test_a_redis_without_a_volume_keeps_its_keys_with_the_commands_in_the_refusal(hosts):
+    with hosts.own_directories() as project:
+        (home,) = hosts.start_agents(1)
+        replace(images.REDIS, volumes=[]).give_to(home)
+        redis = {"image": "redis:test", "pull_policy": "never"}
+        path = write(home, project, shop(redis=redis))
+        compose(home, path, "up", "--detach")
+        store = ("exec", "shop-redis-1", "sh", "-c", "redis-cli set key kept || true")
+        hosts.eventually(lambda: "OK" in home.docker(*store), WITHIN_S, "Redis answers")
+
+        refused = home.agent.run("deploy", path, "--take-over")
+        assert (refused.exit_code, under_compose(home)) == (REFUSED, ["redis"]), refused.talk
+        stop, copy, volume = re.findall(r"(?<= )'(?:sudo )?(?:docker )?([^']*)'", refused.talk)[:3]
+        home.docker(*stop.split())
+        assert "shop-redis-1 has the data of Redis in /data" in home.agent.run("deploy", path, "--take-over").talk
+        home.docker(*copy.replace(" ./", f" {project}/").split())
+        compose(home, write(home, project, shop(redis={**redis, "volumes": [volume]})), "up", "--detach")
+
+        done = home.agent.run("deploy", path, "--take-over")
+        assert (done.exit_code, "outside the mounts" in done.talk) == (0, False), done.talk
+        assert home.agent.run("exec", "shop/redis", "--", "redis-cli", "get", "key").output == "kept\n"
 
 
 @pytest.mark.soak
