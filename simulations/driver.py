@@ -417,7 +417,9 @@ class Driver:
                 host.engine.stop(old.id, 0.0, self._clock.now)  # As in ``LiveHost.redirected``.
         container = self._run_container_request(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
-            host.data.started(container.id, Run(host.name, request.labels.slot, self._clock.now))
+            run = Run(host.name, request.labels.slot, self._clock.now)
+            writes = request.service.image not in self.transfer_service.registry.not_writing
+            host.data.started(container.id, run, writes_anonymous=writes)
             self.provider.started(host, request, container)
             for see in self._watching_starts:
                 see(host, request)

@@ -13,7 +13,7 @@ from gary.core.io.directory_requests import Contents, Directory, InspectDirector
 from gary.daemon.data import HostData
 from gary.daemon.io_failures import fails_with
 from gary.daemon.mounts import Files
-from gary.daemon.read_directories import read_directory
+from gary.daemon.read_directories import is_from_image, read_directory
 from gary.data.base import DataKind, DataMount
 from gary.data.errors import DataError
 from gary.runtime.base import ContainerRuntime, VolumeLabels
@@ -53,19 +53,25 @@ class DirectoryInspector:
         return await engine.projects().locate(request.application, names, slots) if engine and (names or slots) else {}
 
     async def _read(self, place: VolumePath, awaited: str | None, *, is_local: bool) -> Directory | None:
-        seen = await self._read_in_thread(place.path, awaited) if is_local else Directory(Contents.FILLED, place.path)
+        seen = await self._read_in_thread(place, awaited) if is_local else Directory(Contents.FILLED, place.path)
         if not place.exists:
             return Directory(Contents.MISSING, place.path, seen.disk if seen else "")
         return seen and replace(seen, volume=place.anonymous_name)
 
-    async def _read_in_thread(self, path: str, awaited: str | None) -> Directory | None:
+    async def _read_in_thread(self, place: VolumePath, awaited: str | None) -> Directory | None:
         """A dead network mount blocks its thread for good. It must neither fill a pool nor delay the agent's exit."""
+        path = place.path
         if (reading := self._overdue.pop(path, None)) is None or reading.done():
             result = Future[Directory | None]()
-            Thread(target=lambda: result.set_result(read_directory(path, awaited)), daemon=True).start()
+            Thread(target=lambda: result.set_result(_read_place(place, awaited)), daemon=True).start()
             reading = asyncio.wrap_future(result)
             await asyncio.wait([reading], timeout=ANSWER_S)
         if reading.done():
             return reading.result()
         self._overdue[path] = reading
         return Directory(Contents.SILENT, path)
+
+
+def _read_place(place: VolumePath, awaited: str | None) -> Directory | None:
+    seen = read_directory(place.path, awaited)
+    return replace(seen, is_from_image=is_from_image(seen.path)) if seen and place.anonymous_name else seen

@@ -15,6 +15,10 @@ from gary.syscalls import birth_time_ns
 
 SEARCH_S_MAX: Final = 10.0
 """How long to search a large directory for a file that is still being written."""
+IMAGE_COPY_S: Final = 10.0
+"""How long after the creation of a volume the engine may still be copying the image's files into it."""
+IMAGE_FILES_MAX: Final = 5000
+"""A volume with more files counts as written, because it takes too long to check them every few seconds."""
 _IN_MEMORY: Final = (b"tmpfs", b"ramfs")
 _NOT_DATA: Final = ("lost+found", ".gary-")
 """The beginnings of the names that fsck and Gary's copies use in a mount point."""
@@ -42,6 +46,21 @@ def read_directory(path: str, awaited: str | None = None) -> Directory | None:
     except OSError:
         return Directory(Contents.SILENT, path, disk)
     return None if file_system in _IN_MEMORY else seen
+
+
+def is_from_image(path: str) -> bool:
+    """Whether the volume at ``path`` has only files that the engine has copied from an image when it was new.
+
+    Those are older than the volume, and their inodes have not changed since. In doubt, the answer is no.
+    """
+    try:
+        born_ns = birth_time_ns(path)
+        return all(
+            count < IMAGE_FILES_MAX and found.st_mtime_ns < born_ns and found.st_ctime < born_ns / 1e9 + IMAGE_COPY_S
+            for count, found in enumerate(_files(path))
+        )
+    except OSError:
+        return False
 
 
 def _contents(path: str, *, may_change: bool) -> Contents:

@@ -112,7 +112,7 @@ class HostData:
         assert live is not None
         return live.contents
 
-    def started(self, container_id: str, run: Run) -> None:
+    def started(self, container_id: str, run: Run, *, writes_anonymous: bool = True) -> None:
         """Record that a container has started, and may write to its writable mounts from now on."""
         request, self.runs[container_id] = self.requests[container_id], run
         if not request.service.mounts:
@@ -121,7 +121,8 @@ class HostData:
         self.users[request.name] = keys.difference(replicated_keys(request))
         for key in written_keys(request):
             contents = self.contents_for(request, key)
-            contents[key] = (*contents.get(key, ()), run)
+            is_written = writes_anonymous or not key.startswith(f"{request.labels.deployment}:")
+            contents[key] = (*contents.get(key, ()), *[run] * is_written)
             self.owners.setdefault(key, request.labels.deployment)
 
 

@@ -52,6 +52,7 @@ class Registry:
     """A simulated image registry. It refuses connections while ``is_down``, and times out while ``is_silent``.
 
     ``volumes``: the paths that each image declares as volumes, by its name, even if the registry does not have it.
+    ``not_writing``: the images whose programs leave their anonymous volumes unwritten.
     """
 
     is_down: bool = False
@@ -59,6 +60,7 @@ class Registry:
     bytes_per_s: float = 50e6
     tags: dict[str, Pin] = field(default_factory=dict)
     volumes: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    not_writing: set[str] = field(default_factory=set)
     _manifests: dict[str, Pin] = field(default_factory=dict)
 
     def push(self, name: str, pin: Pin) -> None:

@@ -133,7 +133,7 @@ def test_an_image_that_cannot_be_inspected_is_reported_and_covered_by_the_next_d
     it, spec = Shop(), compose(db=[])
     it.cluster.registry.volumes["db"] = ("/data",)
     assert "cannot tell whether the image of db declares a volume" in it.up(spec)["warnings"][0]
-    assert it.prediction("db")["reason"] == "it starts with empty volumes"
+    assert it.prediction("db")["reason"] == "it waits for its host, which has the only copy of its data"
     assert outcomes(it.up(spec)) == {"db": "fails_over"}
     assert it.lose_host_of("db").name in it.writers("db", "/data")
 

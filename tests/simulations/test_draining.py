@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
+from gary.core.deployments.data.anonymous_volumes import SETTLE_S
 from gary.core.host_shutdown import STALLED_S
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
@@ -159,8 +160,10 @@ def test_anonymous_volumes_are_remembered_when_the_container_is_gone_after_an_ag
     assert cluster.running() == {}
 
 
-def test_a_replica_with_anonymous_volumes_can_be_released_from_a_drained_host_and_fails_over_after_undrain() -> None:
-    cluster = shop(ANONYMOUS, hosts=4)
+def test_a_replica_with_unwritten_volumes_can_be_released_from_a_drained_host_and_fails_over_after_undrain() -> None:
+    cluster = cluster_of(4, 1)
+    cluster.registry.not_writing.add(ANONYMOUS.image)
+    settled(cluster, Spec("shop", (ANONYMOUS,)))
     home = host_of(cluster, "db/1")
     cluster.answer(home, "drain")
     cluster.kill(home)
@@ -171,7 +174,7 @@ def test_a_replica_with_anonymous_volumes_can_be_released_from_a_drained_host_an
     second = host_of(cluster, "db/1")
     cluster.answer(second, "drain")
     cluster.answer(second, "undrain")
-    cluster.run(1.0)
+    cluster.run(SETTLE_S)
     cluster.kill(second)
     assert cluster.run_until(lambda: "db/1" in cluster.running(), 30.0)
 

@@ -237,10 +237,14 @@ def test_a_running_service_of_the_last_release_is_protected_without_a_restart():
 
 
 @pytest.mark.long
-def test_a_start_without_the_anonymous_volumes_is_a_problem_until_it_is_accepted():
-    it = Shop(database(ANONYMOUS), hosts=3)
+def test_a_start_without_the_anonymous_volumes_under_0_17_is_a_problem_until_it_is_accepted():
+    it = Shop(database(ANONYMOUS), hosts=3, release="0.17.0")
     it.cluster.kill(it.home)
     assert it.serves()
+    for host in it.cluster.hosts:
+        host.release = ""
+    for host in it.cluster.live():
+        it.cluster.restart(host)
     it.cluster.start(it.home)
     it.cluster.run(5.0)
     it.deploy(database(ANONYMOUS, image="newer"))
@@ -251,19 +255,4 @@ def test_a_start_without_the_anonymous_volumes_is_a_problem_until_it_is_accepted
     it.do("move", slot="web", to=it.home.name)
     it.cluster.run(10.0)
     assert it.cluster.running() == {"web/1": [it.home.name]}
-    assert not it.problems()
-
-
-@pytest.mark.long
-def test_the_anonymous_volumes_from_the_other_side_of_a_partition_are_reported():
-    it = Shop(database(ANONYMOUS), hosts=3)
-    it.cluster.cut(it.home)
-    it.cluster.run(20.0)
-    it.cluster.heal()
-    it.cluster.run(30.0)
-    assert it.cluster.running() == {"web/1": [it.home.name]}
-    assert "also ran there" in it.problems()["data_left_behind"]["cause"]
-    it.do("accept", slot="web/1")
-    it.cluster.restart(it.home)
-    it.cluster.run(10.0)
     assert not it.problems()

@@ -1,4 +1,4 @@
-"""A slot with only anonymous volumes returns to them after it was stopped or scaled down."""
+"""A stopped or scaled-down slot returns to its unwritten anonymous volumes, as it may have written when it exited."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from gary.core.commands.volumes import slots_needing
+from gary.core.deployments.data.anonymous_volumes import SETTLE_S
 from gary.runtime.base import Volume
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from simulations.host import Host
@@ -23,6 +24,7 @@ class Shop:
     def __init__(self, spec: Spec = SHOP, count: int = 3, **options: Any) -> None:
         self.cluster, self._safely = cluster_of(count, 1, **options), Safely()
         self.cluster.watch(self._safely)
+        self.cluster.registry.not_writing.update(service.image for service in SHOP.services)
         settled(self.cluster, spec)
         (self.home,) = self.hosts()
         self.other = next(host for host in self.cluster.hosts if host is not self.home)
@@ -90,6 +92,7 @@ def test_a_start_waits_for_the_host_and_the_running_slot_fails_over_as_before() 
     assert [slot["state"] for slot in shop.cluster.answer(shop.other, "status", {"app": "shop"})["slots"]] == ["held"]
     shop.boot_home()
     assert shop.hosts() == [shop.home]
+    shop.cluster.run(SETTLE_S)
     shop.lose_home()
     assert len(shop.hosts()) == 1
 
@@ -110,6 +113,7 @@ def test_a_released_slot_starts_without_its_host() -> None:
 @pytest.mark.long
 def test_a_host_that_was_replaced_before_the_stop_does_not_get_the_slot_back() -> None:
     shop = Shop()
+    shop.cluster.run(SETTLE_S)
     shop.lose_home()
     (new,) = shop.hosts()
     shop.run("stop")

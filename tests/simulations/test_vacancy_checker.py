@@ -1,11 +1,14 @@
 """The vacancy checker excuses only the replacement of a stateless replica whose node cannot write."""
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.deployments.scheduling import assignment
 from gary.core.deployments.scheduling.handover import Handover
 from gary.host_faults import HostFault
 from gary.spec import Mount, MountType, Partition, Spec
+from gary.spec.caches import as_cache
 from simulations.checkers.vacancy import UNWRITABLE_S, Takeovers
 from tests.simulations.support import app, cluster_of, runs, settled
 
@@ -39,7 +42,8 @@ def test_a_stateless_replica_may_be_taken_from_a_full_disk() -> None:
 @pytest.mark.parametrize("source", ["data", ""], ids=["named", "anonymous"])
 def test_a_replica_with_a_volume_may_not(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignment, "is_movable", lambda state, promise: True)
-    replica = Replica(app(1, mounts=(Mount(MountType.VOLUME, source, "/data"),), partition=Partition.HEAL))
+    spec = app(1, mounts=(Mount(MountType.VOLUME, source, "/data"),), partition=Partition.HEAL)
+    replica = Replica(replace(spec, services=tuple(map(as_cache, spec.services))))
     replica.refuse_write()
     assert replica.is_takeover_reported()
 

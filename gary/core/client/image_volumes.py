@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from posixpath import normpath
 from typing import Any
 
@@ -35,13 +35,6 @@ def with_image_volumes(
 
 def anonymous_data_warning(service: str) -> str:
     return (
-        f"{service} has an anonymous volume, so it starts EMPTY on another host if its host fails; to wait for that "
-        "host, add 'partition: hold' to its x-gary, or 'partition: heal' if the volume is only a cache"
+        f"{service} will not move if its host fails, unless it leaves its anonymous volumes unwritten; add "
+        "'replicate: true' to its x-gary to keep copies, or 'partition: heal' if they are only a cache"
     )
-
-
-def anonymous_data_warnings(services: Iterable[str], answer: Mapping[str, Any]) -> list[str]:
-    """Return a warning for each of ``services``, unless the deploy's ``answer`` has it, or says that it is safe."""
-    safe = {row["service"] for row in answer.get("host_loss", ()) if row["outcome"] != "not_replicated"}
-    warnings = (anonymous_data_warning(service) for service in services if service not in safe)
-    return [warning for warning in warnings if warning not in answer.get("warnings", ())]

@@ -151,8 +151,9 @@ async def plan_mounts(
     else:
         spec = replace(spec, new_directories=())
     report_host_paths(state, given, spec, seeding)
-    adopted = with_retained(state, here.retained_data.of(id), here.node).adopted.union(seeding.adopted)
-    bound = deploy_warnings.adoption_warnings(spec, adopted)
+    bound = deploy_warnings.anonymous_volume_warnings(
+        with_retained(state, here.retained_data.of(id), here.node), spec, seeding.adopted
+    )
     seeding.waiting, seeding.warnings = waiting.union(bound), [*seeding.warnings, *warnings, *bound.values()]
     seeding.notes += notes
     return spec

@@ -128,13 +128,14 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
         if holder.node not in without:
             alive = {node: view.alive[node] for node in view.alive if node != holder.node}
             without[holder.node] = replace(view, alive=alive)
+        is_written = holder.has_anonymous_data and not holder.is_unwritten
         yield {
             "slot": slot,
             "node": holder.node,
             "group": group_of(state, slot),
             "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
-            "has_data": holder.has_anonymous_data or bool(sources(service)) or slot in state.bound_by_adoption,
+            "has_data": is_written or bool(sources(service)) or slot in state.bound_by_adoption,
             "memory": _memory(memory_need(state, slot)),
         }
 

@@ -345,12 +345,10 @@ class Deployment:
         if not self._evaluations.defer():
             self.evaluate(now)
 
-    def _record_adopted_homes(self, now: float) -> None:
+    def _record_anonymous_volumes(self, now: float) -> None:
         """This is a change of its own, because the promises that follow depend on it."""
-        if self.state.adopted and self.replication.is_synced and not self._node.is_expelled:
-            from gary.core.deployments.data.adopted_slots import record_adopted_homes
-
-            record_adopted_homes(self._node, self.state, draft := self.document.draft())
+        if self.data_gate.has_anonymous_volumes and self.replication.is_synced and not self._node.is_expelled:
+            self.data_gate.writes.record(self.state, draft := self.document.draft())
             if draft:
                 self.replication.write(draft, now)
 
@@ -381,7 +379,7 @@ class Deployment:
                 self._drop_document()
         elif state.spec is not None:
             self._retained_data.hand_over(now)
-            self._record_adopted_homes(now)
+            self._record_anonymous_volumes(now)
             self._revoke_banned_keys(now)
             self._deploys.apply_pending(now)
             self._deploys.merge(now)

@@ -34,6 +34,7 @@ class Directory:
     - ``path``: where it is, or would be, without links. ``disk``: the mount point of the file system there.
     - ``identity``: tells it from any other directory, also after a reboot. It is empty if the agent cannot read it.
     - ``volume``: the engine's name of an anonymous volume.
+    - ``is_from_image``: all files of that volume are as the engine has copied them from the image.
     - ``is_replicated``: services get this host path from a store's live data, and not from here.
     """
 
@@ -43,6 +44,7 @@ class Directory:
     identity: str = ""
     volume: str = ""
     is_replicated: bool = False
+    is_from_image: bool = False
 
 
 @dataclass(frozen=True, slots=True)

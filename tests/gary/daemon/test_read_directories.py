@@ -1,12 +1,14 @@
 """Tests how the agent tells directories apart, on the real file system."""
 
+import os
 import tempfile
 from pathlib import Path
 
 import pytest
 
 from gary.core.io.directory_requests import Contents
-from gary.daemon.read_directories import read_directory
+from gary.daemon import read_directories
+from gary.daemon.read_directories import IMAGE_FILES_MAX, is_from_image, read_directory
 
 
 @pytest.fixture
@@ -52,3 +54,26 @@ def test_a_file_that_an_editor_has_saved_is_the_same_file(data):
 
 def test_a_directory_in_memory_is_not_expected_to_last():
     assert read_directory("/dev/shm") is None
+
+
+def copy_from_image(path):
+    path.touch()
+    os.utime(path, (0, 0))
+
+
+def test_only_old_files_that_came_with_the_volume_are_from_the_image(data, monkeypatch):
+    (data / "empty").mkdir()
+    copy_from_image(data / "defaults")
+    assert is_from_image(str(data))
+    with monkeypatch.context() as later:
+        later.setattr(read_directories, "IMAGE_COPY_S", -1.0)
+        assert not is_from_image(str(data))
+    (data / "defaults").write_text("changed")
+    assert not is_from_image(str(data))
+
+
+def test_a_volume_that_is_too_large_to_watch_or_unreadable_counts_as_written(data):
+    for number in range(IMAGE_FILES_MAX + 1):
+        copy_from_image(data / str(number))
+    assert not is_from_image(str(data))
+    assert not is_from_image(str(data / "missing"))

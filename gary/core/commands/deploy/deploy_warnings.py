@@ -7,8 +7,11 @@ from dataclasses import replace
 from itertools import islice
 
 from gary import spec as specs
+from gary.core.client.image_volumes import anonymous_data_warning
 from gary.core.commands.node_names import listed
 from gary.core.commands.replies.address_json import could_use_address
+from gary.core.deployments.data.data_places import services_with_anonymous_data
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import (
     CONTAINER_LIMIT,
     NO_CPU,
@@ -26,7 +29,7 @@ from gary.identity import Slot, service_of
 from gary.spec import Mode, Partition, Service, Spec
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.files import shown_path
-from gary.spec.host_data import FILE, TREE, has_initial_contents
+from gary.spec.host_data import FILE, TREE, has_initial_contents, is_anonymous
 
 
 def max_free_capacity(profile: Profile, kept: Iterable[Service]) -> AvailableResources:
@@ -106,12 +109,20 @@ def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained
     return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in skipped]
 
 
-def adoption_warnings(spec: Spec, adopted: Iterable[Slot]) -> dict[str, str]:
-    """Return a warning for each service that only the anonymous volumes of the ``adopted`` slots keep on its host."""
-    names = set(map(service_of, adopted))
+def anonymous_volume_warnings(state: State, spec: Spec, adopted: Iterable[Slot]) -> dict[str, str]:
+    """Return a warning for each service of ``spec`` that only anonymous volumes keep on its host, as far as is known.
+
+    ``adopted``: the slots that get such volumes from Docker Compose.
+    """
+    names = {*map(service_of, (*state.adopted, *adopted)), *services_with_anonymous_data(state)}
+    unwritten = {service_of(promise.slot) for promise in state.promises if promise.is_unwritten}
+    names.update(
+        service.name
+        for service in spec.services
+        if any(map(is_anonymous, service.mounts)) and service.name not in unwritten and not is_job(spec, service)
+    )
     return {
-        service.name: f"{service.name} will not move if its host fails: it has anonymous volumes from Docker Compose; "
-        "add 'replicate: true' to its x-gary to keep copies, or 'partition: heal' if they are only a cache"
+        service.name: anonymous_data_warning(service.name)
         for service in _replicated(spec)
         if service.name in names and has_only_anonymous_data(service)
         if not any(each.replicate and each.name in specs.sharing(spec).get(service.name, ()) for each in spec.services)

@@ -1,19 +1,15 @@
-"""Finds the volumes that an image declares: they decide what is replicated, and what a deploy warns about."""
+"""Finds the volumes that an image declares, which decide what is replicated."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from posixpath import normpath
 from typing import Final
 
 from gary.core.commands.images.lookup import LookupContext
 from gary.core.commands.images.member_engines import ImageIoRequest
 from gary.core.content.io_requests import InspectImage, Pull
-from gary.core.deployments.data.data_places import may_leave_anonymous_data, unbound_anonymous_data
 from gary.core.deployments.documents.state import State
-from gary.identity import Generation, NodeId, service_of
-from gary.spec import Pin, Service, Spec, sources
-from gary.spec.host_data import is_anonymous
+from gary.identity import NodeId, service_of
+from gary.spec import Pin, Service, sources
 from gary.spec.pinning import is_same_image
 from gary.spec.replication_defaults import replicates_by_default
 from gary.transfer.base import Image, RegistryCredentials
@@ -48,27 +44,3 @@ async def find_volumes(context: LookupContext, image: Image, login: RegistryCred
         if isinstance(answer, Pin) and answer.volumes is not None and is_same_image(answer, image.pin):
             return list(answer.volumes)
     return None
-
-
-def services_with_anonymous_data(
-    node: NodeId, state: State, spec: Spec, declared: Mapping[str, Sequence[str]]
-) -> list[str]:
-    """Return the services of ``spec`` that are known to have anonymous volumes, and nothing that binds them to a host.
-
-    ``declared``: the volumes of each service's image, if an engine has reported them. No image is pulled for this.
-    """
-    coming, shown = State(specs={Generation("", 0, node): spec}), unbound_anonymous_data(state)
-
-    def has_any(service: Service) -> bool:
-        if any(map(is_anonymous, service.mounts)):
-            return True
-        if service.name in declared:
-            return not _targets(service).issuperset(declared[service.name])
-        before = state.services.get(service.name, service)
-        return service.name in shown and (before.image, _targets(before)) == (service.image, _targets(service))
-
-    return [each.name for each in spec.services if has_any(each) and may_leave_anonymous_data(coming, each)]
-
-
-def _targets(service: Service) -> set[str]:
-    return {normpath(mount.target) for mount in service.mounts}

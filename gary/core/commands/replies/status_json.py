@@ -20,7 +20,7 @@ from gary.core.commands.replica_addresses import REPLICA
 from gary.core.commands.replies.address_json import address_rows
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.data.data_mounts import uncopied_data
-from gary.core.deployments.data.data_places import all_copies, data_names, stored_data, unbound_anonymous_data
+from gary.core.deployments.data.data_places import all_copies, data_names, services_with_anonymous_data, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
@@ -414,7 +414,7 @@ def status(
             state,
         ),
         "data": data(state, names, reports),
-        **({"anonymous_data": unbound} if (unbound := unbound_anonymous_data(state)) else {}),
+        **({"bound_by_anonymous_volumes": bound} if (bound := services_with_anonymous_data(state)) else {}),
         "waiting": [
             {"node": node, "node_name": names(node), **member_report["waiting"]}
             for node, member_report in sorted(reports.items())

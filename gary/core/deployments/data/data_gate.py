@@ -16,7 +16,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import replace
 from typing import Final, TypeVar
 
+from gary.core.deployments.data.anonymous_volumes import WATCH_S, WriteWatch
 from gary.core.deployments.data.data_findings import DataFinding
+from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.ignored_directories import IgnoredDirectories
 from gary.core.deployments.data.restores import missing_files
 from gary.core.deployments.data.watched_data import (
@@ -35,7 +37,7 @@ from gary.core.io.directory_requests import Contents, Directory, InspectDirector
 from gary.core.known_directories import Change, KnownDirectory, compare, key_of, record_of
 from gary.core.tasks import Future
 from gary.data.base import DataKind, DataMount
-from gary.identity import DeploymentId, Slot
+from gary.identity import Claim, DeploymentId, Slot
 from gary.problem_codes import ProblemCode
 from gary.reasons import DATA_MISSING
 from gary.runtime.base import ContainerState
@@ -65,6 +67,11 @@ class DataGate:
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
         self._ignored = IgnoredDirectories(here.node)
+        self.writes = WriteWatch(id, here)
+        self._unadopted: list[Slot] = []
+        """The slots whose anonymous volumes ``writes`` must hear about."""
+        self._unwritten_claims: set[tuple[Slot, Claim]] = set()
+        """The promises of other nodes without whose volumes a slot runs here, because they were unwritten."""
         self._watched: tuple[State, WatchedData] | None = None
         self._circumstances: object = None
         """The slots, containers and stores at the last evaluation. The gate looks again when they change."""
@@ -83,6 +90,10 @@ class DataGate:
     @property
     def findings(self) -> Set[DataFinding]:
         return self._findings
+
+    @property
+    def has_anonymous_volumes(self) -> bool:
+        return bool(self._unadopted or self._replication.state.adopted)
 
     # Passing the gate
 
@@ -167,10 +178,11 @@ class DataGate:
             return
         self._forget_moved_data()
         here, state, mounts, slots = self._node, self._replication.state, self._mounts(), self._anonymous_slots()
-        if mounts or slots:
+        self._unadopted = [own.slot for own in self.writes.promises(state)]
+        if mounts or slots or self._unadopted:
             containers = sorted((each.id, each.state) for each in here.engines.containers(self._id))
             promised = [promise.slot for promise in state.promises_of(here.node)]
-            circumstances = mounts, slots, promised, containers, here.replicator.live_stores(self._id)
+            circumstances = mounts, slots, self._unadopted, promised, containers, here.replicator.live_stores(self._id)
             if circumstances != self._circumstances:
                 self._is_outdated |= not self._missing or promised != self._promised
                 self._circumstances, self._promised = circumstances, promised
@@ -181,15 +193,18 @@ class DataGate:
             if (own := state.promise(here.node, slot)) and own.has_anonymous_data:
                 rivals = (each for each in newer_anonymous_data(state, own) if each.node in here.cluster.alive)
                 self._report_left_behind(rivals, "have the writes from the time when the replica also ran there")
+                self._report_late_writes(own)
 
     def _look_again(self, wake_up: WakeUp) -> None:
         state, known = self._replication.state, self._node.directories.of(self._id)
         own = state.promises_of(self._node.node) if self._missing else ()
         is_awaited = any((service := state.service(each.slot)) and self.lack(each.slot, service) for each in own)
-        due_at = self._looked_at + (RETRY_S if is_awaited else LOOK_AGAIN_S)
-        if self._node.clock.now >= due_at and (known or self._is_outdated or self._ignored.is_watching):
+        is_urgent = self.writes.is_urgent(state)
+        due_at = self._looked_at + (RETRY_S if is_awaited else WATCH_S if is_urgent else LOOK_AGAIN_S)
+        has_work = known or self._unadopted or self._is_outdated or self._ignored.is_watching
+        if self._node.clock.now >= due_at and has_work:
             self.look()
-        elif is_awaited:
+        elif is_awaited or is_urgent:
             wake_up.by(due_at)
 
     def look(self) -> Future[None]:
@@ -213,13 +228,14 @@ class DataGate:
                 else:
                     each.set()
             self._look_for_waiting()
-            if self._missing:
+            if self._missing or self._unadopted:
                 here.evaluate(self._id)
 
         def answered(found: Mapping[DataMount, Directory]) -> None:
             before = set(self._findings), dict(self._missing)
             if here.data_gate(self._id) is self and not self._replication.state.is_removed:
                 self._learn(request, found, running | self._running())
+                self.writes.learn(self._replication.state, list(request.anonymous), found)
             if before != (self._findings, self._missing):
                 here.evaluate(self._id)
             ended("")
@@ -230,7 +246,7 @@ class DataGate:
         here, known = self._node, dict(self._known())
         anonymous = {
             slot: {mount.name: each.volume for mount, each in known.items() if mount.slot == slot}
-            for slot in self._anonymous_slots()
+            for slot in sorted({*self._anonymous_slots(), *self._unadopted})
         }
         awaited = {
             mount: each.identity for mount, each in known.items() if mount in self._missing.keys() - self._used_since
@@ -365,6 +381,15 @@ class DataGate:
             self._reported_claims[other.node, other.slot] = other.claim
             cause = f"the anonymous volumes on {self._node.cluster.display_name(other.node)} {what}"
             self._report(other.slot, ProblemCode.DATA_LEFT_BEHIND, "", cause)
+
+    def _report_late_writes(self, own: Promise) -> None:
+        """A failover may have missed a first write, which the former host finds when it returns."""
+        state = self._replication.state
+        for other in (each for each in state.by_slot[own.slot] if each.node != own.node):
+            if other.is_unwritten:
+                self._unwritten_claims.add((other.slot, other.claim))
+            elif (other.slot, other.claim) in self._unwritten_claims and other.node != home_of(state, own.slot):
+                self._report_left_behind([other], "got their first files just before the replica left that host")
 
     def _report(self, slot: Slot, code: ProblemCode, name: str, cause: str) -> None:
         if name:  # The data may have belonged to another slot at its last replacement.

@@ -11,12 +11,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from gary.core.deployments.data.home_nodes import home_of, is_stateful
+from gary.core.deployments.data.home_nodes import home_of, may_have_written
 from gary.core.deployments.data.volume_locations import Home
 from gary.core.deployments.documents.state import State
 from gary.identity import NodeId, Slot, service_of
-from gary.spec import Service
-from gary.spec.caches import leaves_anonymous_data
+from gary.spec.caches import has_only_anonymous_data
 
 
 class StoredData(Protocol):
@@ -93,18 +92,11 @@ def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
     return state.stopped_on
 
 
-def may_leave_anonymous_data(state: State, service: Service) -> bool:
-    """Whether a server would start without its anonymous volumes, if it has any, after the loss of its host."""
-    if service.is_job or service.schedule or not service.replicas or not leaves_anonymous_data(service):
-        return False
-    return not is_stateful(state, f"{service.name}/{service.replicas}", ())
-
-
-def unbound_anonymous_data(state: State) -> list[str]:
-    """Return the services that ``may_leave_anonymous_data``, and whose containers have shown that they have some."""
-    promises = (promise for own in state.active_promises.values() for promise in own if promise.has_anonymous_data)
-    names = {service_of(promise.slot) for promise in promises if state.is_current(promise)}
-    return sorted(name for name in names if may_leave_anonymous_data(state, state.services[name]))
+def services_with_anonymous_data(state: State) -> list[str]:
+    """Return the services that only anonymous volumes keep on their hosts: written ones, or ones not known yet."""
+    unknown = (each.slot for own in state.active_promises.values() for each in own if may_have_written(state, each))
+    names = {service_of(slot) for slot in (*state.bound_by_adoption, *unknown)}
+    return sorted(name for name in names if has_only_anonymous_data(state.services[name]))
 
 
 def assigned_node(state: State, slot: Slot) -> NodeId | None:

@@ -24,8 +24,10 @@ from gary import formats
 from gary.core.deployments.data.volume_locations import slots_together
 from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import NodeId, Slot, index_of, service_of
-from gary.spec import Partition, Service, sources
+from gary.spec import Mode, Partition, Service, sources
+from gary.spec.caches import is_cache
 
 GUESSED_TURN = 0
 """The ``turn`` of a ``state.Move`` that is not an operator command, but a node's guess of where the data is."""
@@ -81,6 +83,19 @@ def _has_written(state: State, promise: Promise) -> bool:
     return state.format == formats.FIRST or promise.once_healthy or promise.state is PromiseState.HEALTHY
 
 
+def may_adopt(state: State, slot: Slot) -> bool:
+    """Whether a write to ordinary anonymous volumes would give the slot data. A job that runs once needs none."""
+    service = state.service(slot)
+    if state.spec is None or service is None or service.mode is Mode.GLOBAL or service.replicate or is_cache(service):
+        return False
+    return bool(service.schedule) or not is_job(state.spec, service)
+
+
+def may_have_written(state: State, promise: Promise) -> bool:
+    """Whether the promise's node has anonymous volumes that are data, or that it has not seen unwritten."""
+    return promise.has_anonymous_data and not promise.is_unwritten and may_adopt(state, promise.slot)
+
+
 def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     """Return the nodes for which a slot without a home node is reserved under ``hold`` or ``failover``.
 
@@ -88,7 +103,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     would be two copies of the data, and only one could be kept. Once an operator releases the slot, it may start
     anywhere.
 
-    A node that drains also reserves its slots with anonymous volumes, whatever their ``partition``.
+    Anonymous volumes that may have been written reserve a slot too (see ``anonymous_volumes``).
     """
     service = state.service(slot)
     if service is None or (state.has_data(slot) and slot in state.latest_moves):
@@ -96,7 +111,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     return frozenset(
         promise.node
         for promise in state.active_promises.get(slot, ())
-        if (service.partition is not Partition.HEAL or promise.is_reserved)
+        if (service.partition is not Partition.HEAL or promise.is_reserved or may_have_written(state, promise))
         and promise.node not in view.left
         and promise.node in state.holders
         and (promise.node, slot) not in state.releases
@@ -114,7 +129,7 @@ def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
 
 def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     if not uses_data(state, slot):
-        # Anonymous volumes bind a running slot to no node, except during a move, which a failover would disturb.
+        # Unwritten volumes bind a running slot to no node, except during a move, which a failover would disturb.
         node = state.data_moves.bound_to.get(slot)
         promises = () if node is None or (node, slot) in state.releases else state.active_promises.get(slot, ())
         return frozenset(promise.node for promise in promises if promise.node == node)

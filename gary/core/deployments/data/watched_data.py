@@ -110,7 +110,8 @@ def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
     return [
         other
         for other in state.by_slot[slot]
-        if other.node != own.node and other.has_anonymous_data and not is_abandoned(state, other.node, slot)
+        if other.node != own.node and other.has_anonymous_data and not other.is_unwritten
+        if not is_abandoned(state, other.node, slot)
         if other.generation.instance in state.instances
         if not own.has_anonymous_data or other.claim > own.claim
         if not state.has_data(slot) or (own.has_anonymous_data and _ran_without_home(state, other))
@@ -120,4 +121,4 @@ def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
 def _ran_without_home(state: State, promise: Promise) -> bool:
     spec = state.specs.get(promise.generation)
     service = spec.service(service_of(promise.slot)) if spec else None
-    return service is not None and not has_home(service) and promise.slot not in state.adopted
+    return service is not None and not has_home(service)

@@ -256,7 +256,7 @@ class State:
     take_overs: tuple[TakeOver, ...] = ()
     data_findings: tuple[DataFinding, ...] = ()
     adoptions: frozenset[tuple[Slot, bool]] = frozenset()
-    """Whether each slot of a take-over has got anonymous volumes from Docker Compose."""
+    """Whether a slot's anonymous volumes are its data. Only a take-over records that they are not."""
     memory_records: tuple[MemoryRecord, ...] = ()
     adjustments: tuple[Adjustment, ...] = ()
 
@@ -628,12 +628,8 @@ class State:
 
     @cached_property
     def adopted(self) -> frozenset[Slot]:
-        """The slots with anonymous volumes from Docker Compose. After a take-over by Gary 0.16, their promises tell."""
-        taken = {slot for record in self.take_overs if record.instance in self.instances for slot in record.slots}
-        unrecorded = taken.difference(slot for slot, _ in self.adoptions)
-        promises = (promise for slot in unrecorded for promise in self.by_slot.get(slot, ()))
-        shown = (promise.slot for promise in promises if promise.has_anonymous_data or promise.is_stopped)
-        return frozenset((*shown, *(slot for slot, has_volumes in self.adoptions if has_volumes)))
+        """The slots whose anonymous volumes have been written, or come from Docker Compose."""
+        return frozenset(slot for slot, has_volumes in self.adoptions if has_volumes)
 
     @cached_property
     def bound_by_adoption(self) -> frozenset[Slot]:

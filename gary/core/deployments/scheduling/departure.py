@@ -7,6 +7,7 @@ from collections.abc import Callable
 from gary import formats
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.data.anonymous_volumes import bind_to_lost_node
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import GONE, Role, State
@@ -65,6 +66,8 @@ class Departure:
             if not is_long_gone and not is_expelled:
                 continue
             if rendezvous(node, live_members(state, view))[:1] == [self._node.node]:
+                if not is_expelled:
+                    bind_to_lost_node(state, node, draft)
                 draft.forget(node, is_unheard=node in view.owners and not is_expelled)
         for node in sorted(state.unheard - view.owners):
             if rendezvous(node, live_members(state, view))[:1] == [self._node.node]:

@@ -19,7 +19,7 @@ from gary import formats
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot, promised_container
 from gary.core.deployments.data.data_places import is_abandoned, stored_data
-from gary.core.deployments.data.home_nodes import group_of, home_of, is_stateful, places
+from gary.core.deployments.data.home_nodes import group_of, home_of, is_stateful, may_adopt, places
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import open_run
 from gary.core.deployments.networks.traffic_targets import serves
@@ -204,11 +204,15 @@ class Handover:
     def must_reserve(self, state: State, slot: Slot) -> bool:
         """Whether ``slot`` must wait for this node while it is down, although no record makes this its home node.
 
-        Anonymous volumes do not prevent a failover when a host dies. But a draining host is expected to come back.
-        Gary 0.16 ignores the home record of a slot that has only adopted volumes.
+        That is so until its anonymous volumes are known to be unwritten. Even then a draining host is expected to come
+        back. Gary 0.16 ignores the home record of a slot that has only anonymous volumes.
         """
         if slot in state.bound_by_adoption:
             return True
+        if slot in self.anonymous and not state.has_data(slot) and may_adopt(state, slot):
+            own = state.promise(self._node.node, slot)
+            if state.format >= formats.HOMES and not (own and own.is_unwritten):
+                return True
         advertising = self._node.advertising
         if not advertising.is_draining or advertising.is_leaving or state.format < formats.HOMES:
             return False

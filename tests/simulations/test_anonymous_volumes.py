@@ -1,36 +1,56 @@
-"""Anonymous volumes that were taken over from Docker Compose have a home. A deploy warns about all others."""
+"""An anonymous volume gives its slot a home, unless the service leaves it unwritten."""
 
 from dataclasses import replace
 
 import pytest
 
-from gary.core.client.local_artifacts import LocalArtifacts
+from gary.core.deployments.data.anonymous_volumes import SETTLE_S, WATCH_S
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.other_containers import OtherMount
 from gary.spec import Mount, MountType, Partition, Service, to_json
 from gary.spec.caches import as_cache
+from simulations.content.host_data import Run
 from simulations.faults.replication import OFTEN
 from tests.simulations.support import cluster_of, is_whole, long, replace_with_release, soak
 from tests.simulations.test_from_compose import ANONYMOUS, VOLUME, composed, shop
 
 DB = Service("db", image="db")
-OLD = "0.16.0"
+OLD, LAST = "0.16.0", "0.17.0"
 HOME, OTHERS, ALL = slice(2, 3), slice(0, 2), slice(0, 3)
 
 
 class Shop:
-    """``db`` was taken over on ``home``. Its only volume is one that its image declares."""
+    """``db`` runs on ``home``. Its only volume is one that its image declares."""
 
-    def __init__(self, *services, hosts=3, release=""):
+    def __init__(self, *services, hosts=3, release="", take_over=False, writes=True):
         self.cluster = cluster = cluster_of(hosts, 1, has_private_networks=True)
-        self.at, self.other, *_, self.home = cluster.hosts
+        self.at, *_, last = cluster.hosts
         cluster.registry.volumes["db"] = ("/db",)
-        self.home.projects.containers = [composed("db", OtherMount("/db", volume=ANONYMOUS)), composed("web")]
+        cluster.registry.not_writing.update(() if writes else ["db"])
+        if take_over:
+            last.projects.containers = [composed("db", OtherMount("/db", volume=ANONYMOUS))]
         if release:
             self.install(release, *cluster.hosts)
-        self.plan = self.deploy(*services, take_over=True)
+        self.plan = self.deploy(*services, **({"take_over": True} if take_over else {}))
         self.settle()
-        self.first_run = self.seen()[0]
+        self.home = self.host
+        self.hosts = [*(host for host in cluster.hosts if host is not self.home), self.home]
+        self.at, self.other, *_ = self.hosts
+        self.first_run = self.seen()[0] if writes else None
+
+    def write(self, host):
+        (key,) = host.data.contents
+        host.data.contents[key] += (Run(host.name, "db/1", self.cluster.clock.now),)
+        self.first_run = host.name, self.cluster.clock.now
+
+    def problems(self):
+        status = self.ask("status")
+        return [row["code"] for row in (*status["problems"], *status.get("other_problems", ()))]
+
+    def skip_weeks(self):
+        for host in self.cluster.live():
+            self.cluster.driver.skip_time(host, 2 * FORGET_AFTER_S)
+        self.cluster.run(70.0)
 
     def install(self, release, *hosts):
         for host in hosts:
@@ -78,20 +98,21 @@ class Shop:
     def check_outage(self):
         self.switch_off(host := self.host)
         self.check_held_until_start_of(host)
+        assert self.problems() == []
 
 
-def test_the_slot_waits_for_its_host_for_any_length_of_time():
-    it = Shop(DB, Service("web", image="web"))
-    for plan in (it.plan, it.deploy(dry_run=True)):
+@pytest.mark.parametrize("take_over", [False, True])
+def test_the_slot_waits_for_its_host_for_any_length_of_time(take_over):
+    it = Shop(DB, Service("web", image="web"), take_over=take_over)
+    for plan in (it.deploy(dry_run=True), *[it.plan] * take_over):
         assert plan["host_loss"] == [{"service": "db", "outcome": "waits"}]
         assert "'partition: heal' if they are only a cache" in plan["warnings"][0]
+    assert it.ask("status")["bound_by_anonymous_volumes"] == ["db"]
     assert [(row["source"], row["node"]) for row in it.ask("status")["data"]] == [("anonymous volumes", it.home.node)]
     assert [row["places"] for row in it.ask("placement")["slots"]] == [[it.home.node], []]
     assert "shop/db/1 would be left behind" in str(it.cluster.command(it.home, "leave", {}).error)
     it.switch_off(it.home)
-    for host in it.cluster.live():
-        it.cluster.driver.skip_time(host, 2 * FORGET_AFTER_S)
-    it.cluster.run(70.0)
+    it.skip_weeks()
     assert "web/1" in it.cluster.running()
     it.check_held_until_start_of(it.home)
 
@@ -166,7 +187,7 @@ def test_the_home_follows_a_failover_and_stays_when_replication_ends(is_reader):
 def test_a_plain_deploy_after_a_removal_returns_to_the_data_even_through_a_node_that_never_knew_it(is_down):
     it = Shop(hosts=5)
     it.cluster.run(20.0)
-    it.at = next(host for host in it.cluster.hosts if not host.agent.deployments)
+    it.at = next(host for host in it.hosts if not host.agent.deployments)
     it.ask("remove")
     it.cluster.run(10.0)
     it.install("", *it.cluster.hosts)
@@ -199,16 +220,19 @@ def test_a_cache_fails_over_and_does_not_return_to_old_contents():
 
 
 @pytest.mark.parametrize(
-    ("upgraded", "is_stopped"),
-    [long(HOME, False), long(OTHERS, False), long(ALL, True), soak(HOME, True), soak(OTHERS, True), soak(ALL, False)],
+    ("release", "upgraded", "is_stopped"),
+    [
+        *(long(LAST, HOME, False), long(LAST, OTHERS, False), long(LAST, ALL, True), long(OLD, HOME, False)),
+        *(soak(LAST, HOME, True), soak(LAST, OTHERS, True), soak(LAST, ALL, False), soak(OLD, ALL, True)),
+    ],
 )
-def test_a_take_over_by_the_last_release_gets_its_home_at_the_upgrade(upgraded, is_stopped):
-    it = Shop(release=OLD)
+def test_a_running_application_gets_the_rule_at_the_upgrade(release, upgraded, is_stopped):
+    it = Shop(release=release)
     if is_stopped:
         it.ask("stop")
         it.settle()
     before = it.cluster.started()
-    it.install("", *it.cluster.hosts[upgraded])
+    it.install("", *it.hosts[upgraded])
     it.settle()
     assert it.cluster.started() == before
     it.switch_off(it.home)
@@ -219,30 +243,117 @@ def test_a_take_over_by_the_last_release_gets_its_home_at_the_upgrade(upgraded, 
 
 
 @pytest.mark.long
-def test_a_volume_that_compose_never_had_gets_no_home():
-    it = Shop(DB, Service("web", image="web"))
-    it.deploy(DB, Service("web", image="db"))
+def test_an_unused_volume_does_not_stop_a_failover_or_change_the_document():
+    it = Shop(writes=False)
+    it.cluster.run(SETTLE_S)
+    (deployment,) = it.home.agent.deployments.values()
+    before = deployment.state
+    it.cluster.run(4 * WATCH_S)
+    assert deployment.state is before
+    it.install("", it.home)
+    assert [row["places"] for row in it.ask("placement")["slots"]] == [[]]
+    assert it.deploy(dry_run=True)["host_loss"] == []
+    it.switch_off(it.home)
+    it.cluster.start(it.home)
     it.settle()
-    assert it.ask("status")["anonymous_data"] == ["web"]
+    it.cluster.run(10.0)
+    assert it.host is not it.home
+    assert (it.problems(), it.ask("status")["data"]) == ([], [])
 
 
-def warned(cluster, *services, **more):
-    artifacts = LocalArtifacts(upload=lambda *_: None, progress=lambda _: None)
-    answer = cluster.operator(cluster.hosts[0]).deploy({"spec": to_json(shop(*services)), **more}, artifacts)
-    return [warning.split()[0] for warning in answer["warnings"] if "starts EMPTY" in warning]
+@pytest.mark.long
+@pytest.mark.parametrize("is_update", [False, True])
+def test_a_volume_is_data_until_the_version_has_left_it_unwritten_for_a_while(is_update):
+    it = Shop(writes=False)
+    if is_update:
+        it.cluster.run(SETTLE_S)
+        it.deploy(replace(DB, command=("serve",)))
+        it.settle()
+    it.switch_off(it.home)
+    it.write(it.home)
+    it.skip_weeks()
+    it.check_held_until_start_of(it.home)
 
 
-def test_a_plan_warns_about_the_anonymous_volumes_that_would_be_left_behind():
-    cluster = cluster_of(3, 1)
-    cluster.registry.volumes["db"] = ("/db",)
+@pytest.mark.long
+def test_a_late_first_write_gives_the_slot_a_home():
+    it = Shop(writes=False)
+    it.cluster.run(SETTLE_S + 20.0)
+    it.write(it.home)
+    it.cluster.run(WATCH_S + 1.0)
+    it.check_outage()
+
+
+@pytest.mark.long
+def test_a_program_that_writes_only_when_it_exits_gets_its_data_back_after_a_shutdown():
+    it = Shop(writes=False)
+    it.cluster.run(SETTLE_S)
+    it.cluster.shut_down(it.home)
+    assert it.cluster.run_until(lambda: it.home not in it.cluster.live(), 60.0)
+    it.write(it.home)
+    it.cluster.run(25.0)
+    it.skip_weeks()
+    it.check_held_until_start_of(it.home)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_new_data", [False, True])
+def test_a_first_write_that_a_failover_has_missed_is_used_or_reported(has_new_data):
+    it = Shop(writes=False)
+    it.cluster.run(SETTLE_S)
+    it.write(it.home)
+    it.switch_off(it.home)
+    if has_new_data:
+        it.write(it.host)
+    it.cluster.run(SETTLE_S)
+    it.cluster.start(it.home)
+    it.cluster.run(40.0)
+    assert (it.seen()[0], it.problems()) == (it.first_run, ["data_left_behind"] * has_new_data)
+    if has_new_data:
+        it.ask("accept", slot="db/1")
+        it.cluster.run(WATCH_S)
+        assert it.problems() == []
+
+
+@pytest.mark.long
+def test_a_partition_starts_no_second_database():
+    it = Shop()
+    it.cluster.cut(it.home)
+    it.cluster.run(30.0)
+    assert it.cluster.running() == {"db/1": [it.home.name]}
+
+
+@pytest.mark.long
+def test_first_writes_on_both_sides_of_a_partition_are_reported():
+    it = Shop(writes=False)
+    it.cluster.run(SETTLE_S)
+    it.cluster.cut(it.home)
+    it.cluster.run(20.0)
+    for host in (host for host in it.hosts if host.data.contents):
+        it.write(host)
+    it.cluster.run(WATCH_S + 1.0)
+    it.cluster.heal()
+    it.cluster.run(30.0)
+    assert len(it.cluster.running()["db/1"]) == 1
+    assert it.problems() == ["data_left_behind"]
+
+
+@pytest.mark.long
+def test_a_home_from_a_former_named_volume_does_not_take_the_slot_from_its_new_data():
+    it = Shop(replace(DB, mounts=(VOLUME,), partition=Partition.HOLD), writes=False)
+    it.deploy(DB, replace=True)
+    it.cluster.run(SETTLE_S + 20.0)
+    it.switch_off(it.home)
+    it.write(it.host)
+    it.cluster.start(it.home)
+    it.cluster.run(20.0)
+    assert it.host is not it.home
+    it.check_outage()
+
+
+def test_a_plan_says_which_services_wait_for_their_host_and_which_are_caches():
     listed = Service("listed", image="web", mounts=(Mount(MountType.VOLUME, "", "/a"),))
-    safe = (
-        as_cache(replace(listed, name="cache")),
-        replace(listed, name="held", partition=Partition.HOLD),
-        replace(DB, name="named", mounts=(VOLUME,), partition=Partition.HOLD),
-        replace(DB, name="memory", mounts=(Mount(MountType.TMPFS, "", "/db"),)),
-    )
-    assert warned(cluster, DB, listed, *safe) == ["listed"]  # No engine has the image yet.
-    cluster.run(10.0)
-    assert cluster.answer(cluster.hosts[0], "status", {"app": "shop"})["anonymous_data"] == ["db", "listed"]
-    assert warned(cluster, DB, listed, *safe, dry_run=True) == ["db", "listed"]
+    memory = replace(DB, name="memory", mounts=(Mount(MountType.TMPFS, "", "/db"),))
+    it = Shop(DB, listed, as_cache(replace(listed, name="cache")), memory)
+    assert {row["service"]: row["outcome"] for row in it.plan["host_loss"]} == {"cache": "cache", "listed": "waits"}
+    assert it.ask("status")["bound_by_anonymous_volumes"] == ["db", "listed"]
