@@ -8,6 +8,7 @@ from gary import formats
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.data.anonymous_volumes import bind_to_lost_node
+from gary.core.deployments.data.run_volumes import run_data_on
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import GONE, Role, State
@@ -92,6 +93,7 @@ class Departure:
         is_leaving = self._node.advertising.is_leaving
         is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited or has_pending_deploy
         is_in_use = is_in_use or self._node.replicator.has_unlisted_copy(self._id)
+        is_in_use = is_in_use or bool(run_data_on(self._state, self._node.node))
         is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
         is_idle = is_idle and not self._node.key_access.is_needed_by_drill(self._state)
         if not is_idle and not (is_leaving and self._is_handed_over(view)):
