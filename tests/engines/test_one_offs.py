@@ -100,6 +100,17 @@ def test_a_command_runs_once_with_the_services_data_and_leaves_nothing_behind(
     events = user.output("events", "shop").decode()
     assert (events.count("started a one-off container"), "/data/runs" in events) == (7, False)
 
+    content = json.loads(file.read_text())
+    content["volumes"]["notes"] = {}
+    content["services"]["tool"] = service(member, "true") | {"profiles": ["tools"], "volumes": ["notes:/notes"]}
+    file.write_text(json.dumps(content))
+    user.output("run", "--new-data", "-f", file, "shop/tool", "sh", "-c", "echo kept > /notes/file")
+    content["services"]["tool"]["deploy"]["placement"]["constraints"] = [f"node.hostname == {home.name}"]
+    file.write_text(json.dumps(content))
+    assert user.output("run", "-f", file, "shop/tool", "cat", "/notes/file") == b"kept\n"
+    volumes = json.loads(User(member, user.key_file).output("volumes", "--json"))["volumes"]
+    assert [row["is_newest"] for row in volumes if row["name"] == "shop_notes"] == [True]
+
 
 @pytest.mark.soak
 def test_replicated_data_is_used_at_its_home_and_the_fence_ends_the_command(

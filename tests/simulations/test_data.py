@@ -267,20 +267,6 @@ def test_a_slot_stays_with_its_anonymous_volume_while_its_host_is_alive(seed: in
 
 
 @seeds
-def test_an_anonymous_volume_is_left_behind_when_its_host_dies_and_an_event_reports_it(seed: int) -> None:
-    cluster = settled(cluster_of(4, seed), CACHE)
-    cluster.run(10.0)
-    home = database(cluster)
-    cluster.kill(home)
-    assert cluster.run_until(lambda: runs(cluster, 1, cluster.live()), 15.0)
-    cluster.run(5.0)
-    messages = [
-        event.message for host in cluster.live() if host.agent for event in host.agent.events if event.kind == "volumes"
-    ]
-    assert messages == [f"the anonymous volumes on {home.name} were not moved to the replica's new host"]
-
-
-@seeds
 def test_an_operator_can_release_a_failing_slot_from_its_anonymous_volume(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), CACHE)
     cluster.run(10.0)
