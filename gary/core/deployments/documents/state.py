@@ -94,6 +94,7 @@ class Promise:
     them. ``is_stopped``: the slot was stopped or scaled down, and its anonymous volumes are on this node.
     ``is_unwritten``: the node has seen that the service writes no files to them (see ``anonymous_volumes``).
     ``old_run``: the run of the container that a restart or a stop ends (see ``kept_containers``).
+    ``wiring``: takes the place of that label of a sidecar which was restarted with its owner.
     """
 
     node: NodeId
@@ -113,6 +114,7 @@ class Promise:
     is_stopped: bool = False
     is_unwritten: bool = False
     old_run: str = ""
+    wiring: str = ""
 
     @property
     def reason_code(self) -> ReasonCode:
