@@ -130,6 +130,13 @@ def test_a_service_does_not_start_elsewhere_while_only_an_excluded_host_has_its_
     assert home(cluster).files.own == {DATA: "tree:1"}
 
 
+def test_directories_are_not_judged_in_the_dry_run_that_precedes_their_packing() -> None:
+    """Without an archive, the hosts compare nothing, and identical checkouts would seem to differ."""
+    cluster, draft = cluster_with_data(UNKNOWN, UNKNOWN), shop(replace(beside("tree:1"), payload=None))
+    answer = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(draft), "dry_run": True})
+    assert "seeds_needless" not in answer
+
+
 @pytest.mark.long
 def test_a_warning_names_unreachable_hosts() -> None:
     cluster = cluster_with_data()

@@ -341,6 +341,8 @@ def _check_one_choice(
     ``ranked``: the slots whose home only ``_data_rank`` has chosen.
     """
     assert state.spec is not None
+    if mount.payload is None and mount.imprint.startswith(TREE):
+        return  # The client only asks what it must pack. Hosts compare nothing until they know the archive's size.
     names = {service_of(slot) for slot in state.current_replicas if state.has_data(slot)}
     services = [state.services[name] for name in sorted(names) if _writes(state.services[name], mount.beside)]
     imprints = found.imprints.get(mount.beside, {})
