@@ -532,8 +532,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "What happens to the replicas on a node that fails or is unreachable. `heal` replaces them on other "
             "nodes, and `hold` waits for the node to return. `failover` needs `replicate` and a private network: it "
             "fences the node, and starts them from a copy of their data. Default: `hold` if the service has "
-            "`replicate` or writes to named volumes or bind mounts, otherwise `heal`. A replica with anonymous volumes "
-            "from a take-over waits unless the service itself sets `heal`."
+            "`replicate`, or writes to volumes or bind mounts, even to a volume that only its image declares. "
+            "Otherwise `heal`."
         ),
         "replicate": Supported(
             "`true`, or a mapping of [settings](#x-garyreplicate): other hosts keep copies of the service's data. "
