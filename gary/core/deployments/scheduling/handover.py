@@ -33,6 +33,7 @@ from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
+from gary.spec.caches import is_cache
 
 SHUTTING_DOWN = "the host is shutting down"
 EXITED = "the container is stopping or has exited, and the container engine has not reported it yet"
@@ -69,6 +70,8 @@ class Handover:
         self._node = here
         self._written: set[Slot] = set()
         """Slots that have been healthy on this node with anonymous volumes. It is kept while the engine is down."""
+        self._caches: set[Slot] = set()
+        """The slots that are not in ``anonymous`` only because the file marks their volumes as a cache."""
         self._running_jobs: set[Slot] = set()
         self._requested_until: dict[Slot, float] = {}
         self._out_of_service: set[Slot] = set()
@@ -96,6 +99,8 @@ class Handover:
             if any(container.state is ContainerState.RUNNING for container in present) and is_job(state.spec, service):
                 self._running_jobs.add(slot)
         self._written = written
+        self._caches = {slot for slot in self.anonymous if (own := state.service(slot)) and is_cache(own)}
+        self.anonymous -= self._caches
         self._requested_until = {slot: until for slot, until in self._requested_until.items() if until > now}
         for until in self._requested_until.values():
             wake_up.by(until)
@@ -195,7 +200,7 @@ class Handover:
             stated = replace(stated, state=PromiseState.STARTING, once_healthy=was_healthy, reason=EXITED)
         elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
             stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
-        has_data = slot in self.anonymous and (slot in self._written or stated.once_healthy)
+        has_data = (slot in self.anonymous or slot in self._caches) and (slot in self._written or stated.once_healthy)
         marks = has_data and state.format >= formats.HOMES, self.must_reserve(state, slot)
         if marks == (stated.has_anonymous_data, stated.is_reserved):
             return stated
