@@ -60,7 +60,7 @@ class Registry:
     bytes_per_s: float = 50e6
     tags: dict[str, Pin] = field(default_factory=dict)
     volumes: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    not_writing: set[str] = field(default_factory=set)
+    not_writing: set[str] = field(default_factory=lambda: {"registry.example/idle:1"})
     _manifests: dict[str, Pin] = field(default_factory=dict)
 
     def push(self, name: str, pin: Pin) -> None:

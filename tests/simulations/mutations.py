@@ -193,7 +193,10 @@ SCENARIOS = {
     "maintenance": """
         for = "35s"
         hosts = [{ count = 3 }]
-        deployments = [{ replicas = 3 }, { name = "cache", replicas = 3, anonymous-volume = true }]
+        deployments = [
+            { replicas = 3 },
+            { name = "cache", replicas = 3, anonymous-volume = true, image = "registry.example/idle:1" },
+        ]
         faults = [
             { kind = "maintenance", at = "12s", where = { hosts = ["n0"] } },
             { kind = "power-loss", at = "20s", lasts = "1s", where = { hosts = ["n0"] } },

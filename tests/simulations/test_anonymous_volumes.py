@@ -7,7 +7,7 @@ import pytest
 from gary.core.deployments.data.anonymous_volumes import SETTLE_S, WATCH_S
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.other_containers import OtherMount
-from gary.spec import Mount, MountType, Partition, Service, to_json
+from gary.spec import Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, to_json
 from gary.spec.caches import as_cache
 from simulations.content.host_data import Run
 from simulations.faults.replication import OFTEN
@@ -349,6 +349,36 @@ def test_a_home_from_a_former_named_volume_does_not_take_the_slot_from_its_new_d
     it.cluster.run(20.0)
     assert it.host is not it.home
     it.check_outage()
+
+
+def test_a_drain_moves_a_cache():
+    it = Shop(as_cache(DB))
+    it.cluster.answer(it.home, "drain")
+    it.cluster.run(15.0)
+    assert it.host is not it.home
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("more", "is_bound"), [({"schedule": "* * * * *"}, True), ({"is_job": True}, False)])
+def test_a_scheduled_job_keeps_its_volume_and_a_job_that_runs_once_does_not(more, is_bound):
+    cluster = cluster_of(2, 1)
+    cluster.registry.volumes["db"] = ("/db",)
+    cluster.answer(
+        cluster.hosts[0],
+        "deploy",
+        {"spec": to_json(shop(replace(DB, restart=RestartPolicy(RestartCondition.NONE), **more)))},
+    )
+    cluster.run(70.0)
+    assert any(host.data.contents for host in cluster.hosts)
+    assert bool(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})["data"]) is is_bound
+
+
+def test_a_first_deploy_does_not_start_empty_beside_the_container_of_compose():
+    cluster = cluster_of(2, 1)
+    cluster.hosts[0].projects.containers = [composed("db", OtherMount("/db", volume=ANONYMOUS))]
+    cluster.driver.engine_changed(cluster.hosts[0])
+    cluster.run(1.0)
+    assert "--take-over" in str(cluster.command(cluster.hosts[0], "deploy", {"spec": to_json(shop(DB))}).error)
 
 
 def test_a_plan_says_which_services_wait_for_their_host_and_which_are_caches():

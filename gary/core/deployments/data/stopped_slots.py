@@ -1,7 +1,7 @@
 """Record where a stopped or scaled-down slot has its anonymous volumes, so that it starts there again. No IO.
 
-Such a slot has no home record, because it fails over while it runs. Instead, its node marks the promise as stopped when
-it withdraws it, and stays a member. The node's next promise for the slot replaces the mark. See ``State.stopped_on``.
+Unwritten volumes give no home record, but a program may write when it exits. So the node marks the promise as stopped
+when it withdraws it, and stays a member. Its next promise for the slot replaces the mark. See ``State.stopped_on``.
 """
 
 from __future__ import annotations

@@ -288,7 +288,7 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                 title, fix = f"the data of {name} was replaced", f"check the data; if it is right, run: {accept}"
             case ProblemCode.DATA_LEFT_BEHIND:
                 title = f"{name} has left data in anonymous volumes behind"
-                fix = f"copy what you need from there, and give such volumes a name in the file; then run: {accept}"
+                fix = f"copy what you need from there, and then run: {accept}"
             case ProblemCode.DATA_IGNORED:
                 title = f"{name} does not use a directory on {names(each.node)}"
                 fix = (
