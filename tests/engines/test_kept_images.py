@@ -56,6 +56,11 @@ def test_a_running_image_is_kept_and_copied_after_a_pull_has_moved_its_tag(hosts
         server.start()
         before = hosts.placed()
         assert "--keep-image web" in hosts.deploy(first, file, "--dry-run")["warnings"][0]
+        refused = first.agent.run("deploy", str(hosts.write(file)))
+        assert (refused.exit_code, "set 'pull_policy: missing'" in refused.talk) == (5, True), refused.talk
+        file["services"]["web"]["pull_policy"] = "missing"
+        assert "moved_tags" not in hosts.deploy(first, file)
+        del file["services"]["web"]["pull_policy"]
         assert "moved_tags" not in hosts.deploy(first, file, "--keep-image", "web")
         server.publish({ARCHITECTURE: old.layers}, "db:latest")
         assert "moved_tags" not in hosts.deploy(first, file)

@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from gary.core.client.local_artifacts import RunningImage, TagsMoved
+from gary.core.deployments.data.anonymous_volumes import SETTLE_S
 from gary.errors import CommandError
 from gary.spec import Mount, MountType, Origin, Pin, PullPolicy, Service, Spec
+from gary.spec.caches import as_cache
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN, make_image
 from tests.simulations.support import app, cluster_of, replace_with_release, runs, settled
@@ -67,6 +69,29 @@ def test_a_moved_tag_of_a_service_with_data_is_reported_and_followed(dry_run: bo
 def test_only_a_service_that_writes_data_is_reported(db: dict[str, Any], is_reported: bool) -> None:
     cluster, _, _ = with_moved_tag(shop(**db))
     assert ("moved_tags" in deploy(cluster, cluster.hosts[0], shop(**db), dry_run=True)) is is_reported
+
+
+@pytest.mark.long
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("case", "is_reported"),
+    [("written", True), ("stopped", True), ("scaled to 0", True), ("unwritten", False), ("cache", False)],
+)
+def test_the_volume_of_an_image_is_data_too(case: str, is_reported: bool) -> None:
+    cluster, db = cluster_of(2, 1), Service("db", image="img")
+    cluster.registry.volumes["img"] = ("/db",)
+    cluster.registry.not_writing.update(["img"] if case == "unwritten" else [])
+    first, spec = cluster.hosts[0], Spec("shop", (as_cache(db) if case == "cache" else db,), 2)
+    pushed(cluster, Origin.PUBLIC)
+    deploy(cluster, first, spec)
+    cluster.run(2 * SETTLE_S)
+    if case == "stopped":
+        cluster.answer(first, "stop", {"app": "shop"})
+    if case == "scaled to 0":
+        cluster.answer(first, "scale", {"app": "shop", "services": {"db": 0}})
+    cluster.run(30.0)
+    pushed(cluster, Origin.PUBLIC, version=2)
+    assert ("moved_tags" in deploy(cluster, first, spec, dry_run=True)) is is_reported
 
 
 @pytest.mark.long

@@ -49,6 +49,7 @@ def test_without_a_terminal_nothing_is_deployed_and_the_error_says_how_to_choose
     commands.answers["resolve"] = [{"services": {}, "moved_tags": [row]}]
     result = gary(agent, "deploy", file, "--detach")
     assert (result.exit_code, steps(commands)) == (5, [("resolve", None)])
+    assert ("nothing was deployed" in result.stderr, "[y/N]" in result.stderr) == (True, False)
     assert "the tag postgres has moved to another image (111111111111)" in result.stderr
     assert f"set {setting} in the file, or add '--keep-image db'" in result.stderr
     assert "set 'pull_policy: always', or add '--yes'" in result.stderr

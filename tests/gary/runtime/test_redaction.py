@@ -73,10 +73,10 @@ def test_no_part_of_a_password_is_left_wherever_it_is_set_and_however_it_is_quot
     assert shown.endswith(" cause")
 
 
-@given(st.text(), st.lists(st.text()))
-def test_any_error_and_values_are_accepted(error: str, values: list[str]) -> None:
-    shown = Confidential.of([values], values).removed_from(f"{error}{values}")
-    assert bool(shown)
+@given(st.text(st.characters(exclude_categories=["Cs"]), min_size=4), st.sampled_from([repr, ascii]))
+def test_a_value_is_removed_whole_if_its_characters_are_escaped(value: str, quoted: Callable[[str], str]) -> None:
+    error = f"invalid: {quoted(f'<{value}>')}"
+    assert Confidential((f"<{value}>",)).removed_from(error) in ("invalid: '***'", 'invalid: "***"')
 
 
 @pytest.mark.parametrize(

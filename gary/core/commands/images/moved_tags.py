@@ -10,6 +10,7 @@ from gary.core.commands.images.tags import ResolvedImage
 from gary.core.deployments.documents.state import State
 from gary.identity import service_of
 from gary.spec import MountType, Origin, Service, sources
+from gary.spec.caches import is_cache
 from gary.spec.host_data import is_system_path
 from gary.spec.pinning import has_same_image_name, is_same_image
 
@@ -34,11 +35,15 @@ def moved_tag(state: State, service: Service, resolved: ResolvedImage) -> Json |
 
 
 def _has_data(state: State, service: Service) -> bool:
-    """Whether the service writes to a volume or a path. That includes shared storage, which gives it no home."""
+    """Whether the service writes to a volume or a path. That includes shared storage, which gives it no home.
+
+    Anonymous volumes count, unless they are a cache or were seen unwritten. A stopped slot may have some.
+    """
     written = (mount for mount in service.mounts if not mount.read_only and mount.target not in service.exclude_data)
-    promises = (promise for promise in state.promises if service_of(promise.slot) == service.name)
+    promises = (each for each in state.promises if each.has_anonymous_data or each.is_stopped)
+    anonymous = (*state.adopted, *(promise.slot for promise in promises if not promise.is_unwritten))
     return (
         bool(sources(service))
         or any(mount.type in (MountType.VOLUME, MountType.BIND) and not is_system_path(mount) for mount in written)
-        or any(promise.has_anonymous_data or promise.is_stopped for promise in promises)
+        or (service.name in map(service_of, anonymous) and not is_cache(service))
     )
