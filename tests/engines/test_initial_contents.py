@@ -15,7 +15,7 @@ pytestmark = pytest.mark.engine
 WRITTEN_WITHIN_S = 60.0
 
 
-def test_existing_data_on_a_host_wins_and_a_file_is_updated_until_the_service_modifies_it(hosts: Cluster) -> None:
+def test_the_chosen_hosts_data_wins_and_a_file_is_updated_until_the_service_modifies_it(hosts: Cluster) -> None:
     line = "cat /word /seed/first >> /data/rows; trap exit TERM; sleep 1000000 & wait"
     file = application(1, name="shop", command=("sh", "-c", line))
     file["services"]["web"]["volumes"] = ["./data:/data", "./seed:/seed", "./word:/word"]
@@ -37,6 +37,10 @@ def test_existing_data_on_a_host_wins_and_a_file_is_updated_until_the_service_mo
             hosts.eventually(lambda: (theirs / "data" / "rows").read_text() == rows, WRITTEN_WITHIN_S, rows)
             return answer
 
+        refused = deployer.agent.run("deploy", str(project / "compose.yaml"))
+        assert f"{deployer.name}, {home.name} have files at ./data, which may differ" in refused.talk
+        file["services"]["web"]["deploy"]["placement"] = {"constraints": [f"node.hostname == {home.name}"]}
+        (mine / "compose.yaml").write_text(json.dumps(file))
         assert f"./data already exists on {home.name}" in str(deploy("one ", "real one seed "))
         (mine / "seed" / "first").write_text("later ")
         deploy("two ", "real one seed two seed ")
