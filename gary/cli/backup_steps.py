@@ -79,13 +79,13 @@ def _has_secret(agent: Client, name: str) -> bool:
     return True
 
 
-def finish_restore(agent: Client, answer: Answer, timeout_s: float, *, as_json: bool) -> list[Answer]:
+def finish_restore(agent: Client, answer: Answer, timeout_s: float, *, as_json: bool) -> Answer:
     """Wait until all data is back, however long that takes, and then as for a deploy. Return what was set aside."""
     app, started = str(answer.get("name")), time.monotonic()
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
         restore = _wait_for_data(agent, app, answer["restore"], is_quiet=as_json)
     wait_and_report(agent, answer, timeout_s, as_json, "", waited_s=time.monotonic() - started)
-    return rows_of(restore, "set_aside")
+    return {key: rows_of(restore, key) for key in ("set_aside", "snapshots")}
 
 
 def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> Answer:

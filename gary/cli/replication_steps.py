@@ -36,7 +36,9 @@ def finish_operation(
             return state
         if step in ("failed", "superseded"):
             raise CommandError(ErrorCode.UNAVAILABLE, f"cannot {verb} {slots_of(state)}: {reason}", hint)
-        if step == "starting" and starting_since is None:
+        if step == "running":  # A copy takes as long as the data needs.
+            starting_since = None
+        elif step == "starting" and starting_since is None:
             starting_since = now
         if step == "failing" or (starting_since is not None and now > starting_since + start_s_max):
             raise NotConverged(

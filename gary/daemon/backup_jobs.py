@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import posixpath
 import shutil
 from collections.abc import Awaitable, Callable, Coroutine
@@ -11,6 +12,7 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+from gary.backup.client_filter import ClientFilter
 from gary.backup.container_commands import ContainerCommand
 from gary.backup.contents import adopt_contents, link_contents
 from gary.backup.restic import Restic
@@ -22,6 +24,7 @@ from gary.core.io.backup_requests import (
     EndJob,
     ForgetSnapshots,
     HasRepository,
+    KeepClientsOut,
     ListSnapshots,
     LoadDump,
     MeasureJob,
@@ -46,7 +49,8 @@ from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind
 from gary.data.sandbox_check import check_copying
-from gary.data.staging import Stage
+from gary.data.staging import Stage, remove_tree
+from gary.network.base import NetworkFailed
 from gary.runtime.errors import RuntimeFailure
 from gary.spec.repositories import Backend
 from gary.syscalls import syncfs
@@ -107,6 +111,7 @@ class BackupJobs:
         self._root = config.state_dir.resolve() / "backups"
         self._leftovers = list(self._root.glob("*"))
         self._jobs: dict[str, _Job] = {}
+        self._filter = ClientFilter(config.state_dir.resolve())
 
     @fails_with(DataError, TransferFailed, RuntimeFailure, OSError, describe=paths.describe)
     async def run(self, access: Access, step: Callable[[_Job, Restic], Awaitable[T]]) -> T | IoFailure:
@@ -127,6 +132,7 @@ class BackupJobs:
     async def run_in_job(self, id: str, work: Callable[[_Job], Coroutine[Any, Any, T]]) -> T | IoFailure:
         """Run ``work`` until it or the job ``id`` ends."""
         job = self._jobs.setdefault(id, _Job(self._root / id))
+        self._leftovers = [each for each in self._leftovers if each != job.directory]  # A restore resumes its job.
         task = self._spawn(job, work(job))
         await asyncio.wait({task})
         return IoFailure("the job has ended") if task.cancelled() else task.result()
@@ -197,6 +203,19 @@ class BackupJobs:
     async def load_dump(self, job: _Job, restic: Restic, request: LoadDump) -> None:
         load = ContainerCommand(self._engine_url, request.container, request.command).load
         await restic.read_stream(request.snapshot, request.path, load)
+        own = request.access.deployment, request.slot
+        mounts = (await self._data.locator()).storage.mounts
+        # A database need not sync what it has loaded, and a power cut would then undo a finished restore.
+        for mount in mounts:
+            if mount.is_writable and mount.slot is not None and (mount.slot.deployment, mount.slot.slot) == own:
+                await asyncio.to_thread(_flush, Path(mount.source))
+
+    async def keep_clients_out(self, request: KeepClientsOut) -> IoFailure | None:
+        try:
+            await self._filter.apply(request)
+        except NetworkFailed as failure:
+            return IoFailure(f"cannot change the firewall rules that keep clients out during a load: {failure}")
+        return None
 
     async def measure_job(self, request: MeasureJob) -> int:
         restic = self._jobs[request.job].restic if request.job in self._jobs else None
@@ -271,10 +290,18 @@ class BackupJobs:
 
     async def _fill(self, job: _Job, restic: Restic, stage: Stage, snapshot: str, path: str) -> None:
         async with job.turns:
+            if await asyncio.to_thread(paths.status, stage.data) is not None:
+                await remove_tree(stage.data)  # restic 0.14 cannot replace a symbolic link.
             # Opened first, because syncfs reports only the write errors that occurred since then.
             with paths.directory(stage.writable) as descriptor:
                 await restic.restore(snapshot, stage.writable, posixpath.dirname(path))
                 await asyncio.to_thread(syncfs, descriptor)
+
+
+def _flush(path: Path) -> None:
+    if path.is_dir() or path.is_file():
+        with paths.opened(path.resolve(), os.O_RDONLY) as descriptor:
+            syncfs(descriptor)
 
 
 async def _write(data: bytes, sink: asyncio.StreamWriter) -> None:

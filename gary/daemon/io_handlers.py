@@ -122,6 +122,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "FindExported": "data.live.find_exported",
     # Backups
     "ListSnapshots": "data.backups.list_snapshots",
+    "KeepClientsOut": "data.backups.keep_clients_out",
     "HasRepository": "data.backups.has_repository",
     "CheckRepository": "data.backups.check_repository",
     "SaveData": "data.backups.save_data",

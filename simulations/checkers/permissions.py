@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gary.core.commands.replication.member_reports import short_id
-from gary.core.failover.records import read_snapshot
+from gary.core.failover.records import read_snapshot, short_id
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.identity import DeploymentId, Slot, service_of
 from simulations.checkers.expected import colocated_slots

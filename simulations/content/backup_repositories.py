@@ -10,9 +10,11 @@ from typing import Any, Final
 from gary.core.io.backup_requests import (
     Access,
     CheckRepository,
+    ClosedContainer,
     EndJob,
     ForgetSnapshots,
     HasRepository,
+    KeepClientsOut,
     ListSnapshots,
     LoadDump,
     MeasureJob,
@@ -73,7 +75,8 @@ class BackupRepositories:
     """The handlers of all hosts. ``repositories`` is keyed by address, with the host's name before a directory's.
 
     ``creators`` lists the hosts that began to create one. ``loads`` has each dump that was loaded, with its host.
-    ``check_output`` returns what a drill's check prints in a container.
+    ``check_output`` returns what a drill's check prints in a container. While ``firewall_error`` is set, no container
+    can be closed or opened.
     """
 
     def __init__(self, clock: Clock, registry: Registry) -> None:
@@ -81,6 +84,8 @@ class BackupRepositories:
         self.creators: list[str] = []
         self.loads: list[tuple[str, Contents]] = []
         self.check_output: Callable[[Container], str] = lambda container: ""
+        self.firewall_error = ""
+        self._closed: dict[tuple[Host, int, str], tuple[ClosedContainer, ...]] = {}
         self._clock = clock
         self._registry = registry
         self._jobs: set[str] = set()
@@ -97,10 +102,21 @@ class BackupRepositories:
             RestoreContent: self._restore_content,
             RestoreData: self._restore_data,
             LoadDump: self._load_dump,
+            KeepClientsOut: self._keep_clients_out,
             RunCheck: self._run_check,
             MeasureJob: self._measure,
             EndJob: self._end,
         }
+
+    def closed(self, host: Host) -> list[ClosedContainer]:
+        """Return the containers that the host's firewall keeps clients from."""
+        return [each for key, found in self._closed.items() if key[:2] == (host, host.boots) for each in found]
+
+    def _keep_clients_out(self, host: Host, request: KeepClientsOut) -> Steps[None]:
+        yield STEP_S
+        if self.firewall_error:
+            raise ContentFailed(self.firewall_error)
+        self._closed[host, host.boots, request.deployment] = request.closed
 
     def _use(self, host: Host, access: Access, duration_s: float) -> Steps[SimulatedRepository]:
         self._jobs.add(access.job)

@@ -45,11 +45,15 @@ Steps = Generator[float, None, T]
 
 
 class DataCopies:
-    """The handlers of all hosts. ``engine(host)`` waits for a response of the host's container engine."""
+    """The handlers of all hosts. ``engine(host)`` waits for a response of the host's container engine.
+
+    ``set_aside``: the data that each host's switches have replaced, by its new name.
+    """
 
     def __init__(
         self, clock: Clock, network: Network, counters: defaultdict[str, int], engine: Callable[[Host], Steps[None]]
     ) -> None:
+        self.set_aside: defaultdict[Host, dict[str, Contents]] = defaultdict(dict)
         self._clock = clock
         self._network = network
         self._counters = counters
@@ -111,7 +115,11 @@ class DataCopies:
     def _prepare(self, host: Host, request: PrepareCopy) -> Steps[None]:
         yield from self._engine(host)
         self._check_destinations(host, request)
-        host.data.staged.setdefault(request.copy, Staged(request))
+        staged = host.data.staged.setdefault(request.copy, Staged(request))
+        staged.request = request
+        for key in _placed(host, request):
+            staged.contents[key] = host.data.contents.pop(key)
+            del host.data.received[key]
 
     def _check_destinations(self, host: Host, request: PrepareCopy) -> None:
         _check_space(host)
@@ -158,22 +166,25 @@ class DataCopies:
 
     def _switch(self, host: Host, request: SwitchToCopy) -> Steps[tuple[str, ...]]:
         yield from self._engine(host)
-        data, set_aside = host.data, []
+        data, set_aside = host.data, self.set_aside[host]
         if (staged := data.staged.get(request.copy)) is None:
             raise ContentFailed("the staging area is gone")
         self._check_destinations(host, staged.request)
-        for key, contents in staged.contents.items():
+        keys, suffix = _keys(staged.request.owner, staged.request.data), f".before-{request.copy}"
+        if missing := set(keys).difference(staged.contents, _placed(host, staged.request)):
+            raise ContentFailed(f"the staged copy of {min(missing)} is missing")
+        for key in list(staged.contents):
             if key in data.contents:
                 data.set_aside.append(data.contents[key])
-                set_aside.append(f"{key}.replaced")
-            data.contents[key], data.owners[key] = contents, staged.request.owner.deployment
+                set_aside[key + suffix] = data.contents[key]
+            data.contents[key], data.owners[key] = staged.contents.pop(key), staged.request.owner.deployment
             data.received[key] = request.copy
             data.replaced[key] += 1
             if key in staged.imprints:
                 host.files.own[key] = staged.imprints[key]
             yield STEP_S  # The agent may die between two volumes.
         self._counters["data_switched"] += 1
-        return tuple(set_aside)
+        return tuple(name for name in set_aside if name.endswith(suffix))
 
     def _keep(self, host: Host, request: KeepCopies) -> Steps[None]:
         data = host.data
@@ -203,6 +214,11 @@ def users_of(host: Host, keys: Collection[str], now: float) -> list[Container]:
 
 def _keys(owner: DataOwner, data: Iterable[FoundData]) -> list[str]:
     return [key_of(owner.deployment, found.mount) for found in data]
+
+
+def _placed(host: Host, request: PrepareCopy) -> list[str]:
+    """Return the data that a switch to the same copy has put in place."""
+    return [key for key, copy in host.data.received.items() if copy == request.copy and key in host.data.contents]
 
 
 def _contents(host: Host, keys: Collection[str]) -> dict[str, Contents]:

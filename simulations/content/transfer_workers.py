@@ -69,6 +69,7 @@ class TransferWorkers:
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self.registry = Registry()
+        self.copies = DataCopies(clock, network, counters, self._engine)
         self.backups = BackupRepositories(clock, self.registry)
         self.fences = FenceWorkers(clock, counters)
         self.stores = SnapshotStores(clock, network, counters)
@@ -102,7 +103,7 @@ class TransferWorkers:
             SearchShared: self._search_shared,
             SurveyEngine: surveys.survey_engine,
             InspectData: surveys.inspect_data,
-            **DataCopies(clock, network, counters, self._engine).handlers,
+            **self.copies.handlers,
             **self.backups.handlers,
             **self.drills.handlers,
             **self.stores.handlers,

@@ -6,21 +6,26 @@ import contextlib
 import io
 import json
 import os
+import re
 import shutil
 import signal
 import tarfile
 import tempfile
-from collections.abc import Iterator
+import threading
+import time
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from gary.core.replication.operations import COPYING
 from tests.engines.engines import image_archive
+from tests.engines.floating import FLOATING, get, visitor
 from tests.engines.gates import gate
 from tests.engines.hosts import Cluster, Host, power_off
-from tests.engines.namespaces import address
+from tests.engines.namespaces import Machine, address
 from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 
 pytestmark = pytest.mark.engine
@@ -315,3 +320,146 @@ def test_a_stopped_application_is_saved_and_restored_after_its_volumes_were_prun
     assert "is missing" in " ".join(everyone[0].agent.run("backup", "shop").talk.split())
     gary("restore", "shop")
     assert run_in(everyone, "db/1", "cat", "/data/mark", "/anonymous/mark").split() == ["1", "2"]
+
+
+SERVER = "[ -e /data/state ] || echo empty > /data/state; exec httpd -f -p 80 -h /data"
+LOAD = "touch /data/loading; while [ -e /gate/closed ]; do sleep 0.1; done; cat > /data/state"
+NAMES = ("db", "tasks.db", "db.1", "shop-db-1")
+ASKING = f"""for name in {" ".join(NAMES)}; do
+  while sleep 0.2; do state=$(timeout 1 wget -qO- http://$name/state) && echo $name $state >> /tmp/seen; done &
+done; wait"""
+
+
+@contextlib.contextmanager
+def asking(ways: Mapping[str, tuple[Machine, str, int]]) -> Iterator[set[tuple[str, str]]]:
+    """Keep fetching the database's state from each machine, address and port. Yield the ways with their answers."""
+    seen, is_over = set[tuple[str, str]](), threading.Event()
+
+    def ask(way: str) -> None:
+        machine, ip, port = ways[way]
+        machine.enter_network()
+        while not is_over.wait(0.2):
+            with contextlib.suppress(OSError):
+                seen.add((way, get(ip, "/state", port, timeout_s=1.0)))
+
+    with ThreadPoolExecutor(len(ways)) as pool:
+        askers = [pool.submit(ask, way) for way in ways]
+        try:
+            yield seen
+        finally:
+            is_over.set()
+    for asker in askers:
+        asker.result()
+
+
+def test_no_client_reaches_a_database_until_its_dump_is_loaded(hosts: Cluster, project: Path) -> None:
+    home, other = everyone = hosts.start_agents(2)
+    home.engine.import_image(image_archive(), IMAGE)
+    (gate_directory := project / "gate").mkdir()
+    own_port = f"http://{address(home.number)}:8080/state"
+    db = service(SERVER, volumes=["data:/data", f"{gate_directory}:/gate:ro"], stop_signal="SIGKILL") | {
+        "ports": ["8080:80", "127.0.0.1:8082:80", {"target": 80, "published": 8081, "mode": "ingress"}],
+        "healthcheck": check("wget", "-qO-", "http://db/state", own_port),
+        "deploy": {"placement": {"constraints": [f"node.hostname == {home.name}"]}},
+        "x-gary": {"address": FLOATING, "backup": {"dump": ["cat", "/data/state"], "load": ["sh", "-c", LOAD]}},
+    }
+    client = service(ASKING, stop_signal="SIGKILL", deploy={"mode": "global"})
+    deploy(home, project, str(project / "repository"), {"db": db, "client": client})
+    run_in(everyone, "db/1", "sh", "-c", "echo saved > /data/state")
+    home.agent.gary("backup", "shop")
+    run_in(everyone, "db/1", "sh", "-c", "echo later > /data/state")
+    clients = [(host, each.id) for host in everyone for each in host.running() if each.slot != "db/1"]
+    for host, id in clients:
+        host.docker("exec", id, "sh", "-c", ": > /tmp/seen")
+    loading = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"]) / "loading"
+
+    def answers() -> set[tuple[str, str]]:
+        lines = (
+            (host, line) for host, id in clients for line in host.docker("exec", id, "cat", "/tmp/seen").split("\n")
+        )
+        return {*seen, *((f"{host.name} {line.split()[0]}", line.split()[-1]) for host, line in lines if line)}
+
+    with visitor(hosts) as outside, ThreadPoolExecutor() as pool:
+        ways = {
+            "published": (outside.machine, address(home.number), 8080),
+            "floating": (outside.machine, FLOATING, 8080),
+            "ingress": (outside.machine, address(home.number), 8081),
+            "other ingress": (outside.machine, address(other.number), 8081),
+            "own address": (home.machine, address(home.number), 8080),
+            "loopback": (home.machine, "127.0.0.1", 8082),
+        }
+        every_way = {*ways, *(f"{host.name} {name}" for host in everyone for name in NAMES)}
+        with asking(ways) as seen:
+            (gate_directory / "closed").touch()
+            restore = pool.submit(other.agent.run, "restore", "shop", timeout_s=180.0)
+            hosts.eventually(loading.exists, READY_WITHIN_S, "the load begins")
+            home.agent.kill()
+            hosts.always(lambda: all(state != "empty" for _, state in answers()), 4.0, "it is closed without an agent")
+            home.agent.start()
+            hosts.eventually(lambda: not loading.exists(), READY_WITHIN_S, "the load is given up")
+            hosts.eventually(loading.exists, READY_WITHIN_S, "the load is repeated")
+            (gate_directory / "closed").unlink()
+            assert restore.result().exit_code == 0, restore.result().talk
+            assert outside.get(address(home.number), "/state", 8080) == "saved"
+            hosts.eventually(lambda: answers() >= {(way, "saved") for way in every_way}, 30.0, "all ways are open")
+        assert {way for way, state in answers() if state == "empty"} == set()
+    assert "gary-load" not in home.machine.run(["nft", "list", "tables"])
+
+
+def test_an_agent_that_is_killed_during_the_switch_names_the_previous_data(hosts: Cluster, project: Path) -> None:
+    (home,) = everyone = hosts.start_agents(1)
+    home.engine.import_image(image_archive(), IMAGE)
+    targets = ("/a", "/b", "/c", "/data")
+    db = service("exec sleep 1000", init=True, volumes=[*targets[:-1], "data:/data"])
+    deploy(home, project, str(project / "repository"), {"db": db})
+    files = [f"{target}/f" for target in targets]
+    run_in(everyone, "db/1", "sh", "-c", f"echo saved | tee {' '.join(files)}")
+    home.agent.gary("backup", "shop")
+    hosts.eventually(lambda: home.running(), READY_WITHIN_S, "db runs again")
+    run_in(everyone, "db/1", "sh", "-c", f"echo later | tee {' '.join(files)}")
+    volumes = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"]).parents[1]
+    home.agent.gary("restore", "shop", "--detach")
+    deadline = time.monotonic() + READY_WITHIN_S
+    while len(list(volumes.glob("*.before-*"))) < 2:  # Then the first volume is in place.
+        assert time.monotonic() < deadline
+        time.sleep(0.002)
+    home.agent.kill()
+    home.agent.start()
+    hosts.eventually(lambda: home.running(), READY_WITHIN_S, "db is restored")
+    assert run_in(everyone, "db/1", "cat", *files).split() == ["saved"] * 4
+    kept = [volumes / row["name"] for row in home.agent.gary("status", "shop")["restore"]["set_aside"]]
+    assert sorted(kept) == sorted(volumes.glob("*.before-*"))
+    assert [(path / "_data" / "f").read_text() for path in kept] == ["later\n"] * 4
+
+
+def test_a_restore_outlasts_a_killed_agent_and_then_a_power_cut(hosts: Cluster, project: Path) -> None:
+    require_btrfs()
+    everyone = hosts.start_agents(3)
+    everyone[0].engine.import_image(image_archive(), IMAGE)
+    db = service("exec sleep 1000", init=True, volumes=["data:/data"])
+    db["x-gary"] = {"replicate": True, "partition": "failover"}
+    deploy(everyone[0], project, str(project / "repository"), {"db": db})
+    (home,) = (host for host in everyone if host.running())
+    others = [host for host in everyone if host is not home]
+    run_in(
+        everyone, "db/1", "sh", "-c", "echo saved > /data/f; ln -s f /data/l; head -c 2000000 /dev/urandom > /data/big"
+    )
+    home.agent.gary("backup", "shop")
+    run_in(everyone, "db/1", "sh", "-c", "echo later > /data/f; rm /data/big")
+    with home.sending_at("4mbit"), ThreadPoolExecutor() as pool:
+        restore = pool.submit(others[0].agent.run, "restore", "shop", timeout_s=180.0)
+        hosts.eventually(lambda: COPYING in str(home.agent.ask("/v1/deployments/shop")), READY_WITHIN_S, "it copies")
+        home.agent.kill()
+        home.agent.start()
+        done = restore.result()
+        home.power_off_losing_writes()
+    assert done.exit_code == 0, done.talk
+    hosts.eventually(lambda: hosts.count(others), 90.0, "a holder takes over")
+    assert run_in(others, "db/1", "cat", "/data/l") == "saved"
+
+    (kept,) = re.findall(rf"previous data on {home.name}: snapshot (\w+) of db/1", done.output)
+    assert done.output.count("previous data") == 1
+    home.boot()
+    hosts.eventually(lambda: kept in others[0].agent.run("snapshots", "shop/db").output, READY_WITHIN_S, "it is back")
+    others[0].agent.gary("restore", "shop/db", "--snapshot", kept)
+    assert run_in(everyone, "db/1", "cat", "/data/f") == "later"

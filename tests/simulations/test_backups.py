@@ -309,22 +309,21 @@ def test_a_dump_needs_no_stop_and_dependants_wait_for_its_load() -> None:
     assert len(it.store.loads) == 1
 
 
-@pytest.mark.parametrize(("host", "is_reached"), [("localhost", False), ("db", True)])
-def test_an_empty_database_gets_no_clients_even_through_a_finished_migration(host: str, is_reached: bool) -> None:
+def test_an_empty_database_gets_no_clients_even_through_a_finished_migration() -> None:
     it = Site(None, hosts=1, has_private_networks=True)
     (node,) = it.cluster.hosts
     node.engine.behave("job", Behaviour(ends_after_s=1.0, exit_code=0))
     node.engine.behave("db", Behaviour(healthy_after_s=5.0))
     job = replace(WEB, name="job", image="job", restart=RestartPolicy(RestartCondition.NONE))
     web = replace(WEB, depends_on=(Dependency("job", Condition.COMPLETED),))
-    settled(it.cluster, shop(replace(DUMPING, healthcheck=Healthcheck(("CMD-SHELL", f"ping -h {host}"))), job, web))
+    settled(it.cluster, shop(replace(DUMPING, healthcheck=Healthcheck(("CMD-SHELL", "ping -h db"))), job, web))
     it.backup()
     it.restore()
     it.until(lambda: it.starts)
     it.cluster.run(2.0)
     (held,) = node.agent.deployments.values()
     addresses = services_in(held.state, held.view(), "default")["db"].available
-    assert (list(it.cluster.running()), bool(addresses)) == (["db/1"], is_reached)
+    assert (list(it.cluster.running()), addresses) == (["db/1"], ())
     it.until(it.is_restored)
 
 

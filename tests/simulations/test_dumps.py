@@ -1,4 +1,4 @@
-"""A failed load is repeated only in new volumes, and a tiny dump causes a warning."""
+"""No client reaches a database during its load, a failed load is repeated, and a tiny dump replaces no good one."""
 
 from __future__ import annotations
 
@@ -9,14 +9,19 @@ import pytest
 from gary.core.backups.dumps import IGNORE_SMALL_DUMP, obstacle_to_repeat
 from gary.core.deployments.documents.state import State
 from gary.identity import Generation
-from gary.spec import BackupMethod, BackupPart, Mount, MountType, PartKind, Port, Service
+from gary.runtime.base import StartRequest
+from gary.runtime.memory import Behaviour
+from gary.spec import BackupMethod, BackupPart, Mount, MountType, PartKind, Port, Retention, Service
+from simulations.host import Host
 from tests.simulations.replicated import OFTEN
 from tests.simulations.support import settled
-from tests.simulations.test_backups import DUMPING, VOLUME, WEB, Site, shop
+from tests.simulations.test_backups import DB, DUMPING, VOLUME, WEB, Site, shop
 
 PUBLISHED = replace(DUMPING, ports=(Port(5432, host=5432),))
 CLIENT = replace(WEB, environment=(("URL", "postgres://db:5432/shop"),))
 DATA = BackupPart(PartKind.VOLUME, "shop_data", ("db/1",))
+SHARED_NAMESPACE = "programs that share its network namespace may have written to it"
+TINY = replace(DUMPING, backup=BackupMethod(dump=("dump-nothing",), load=("load",)))
 
 
 def interrupted(service: Service) -> Site:
@@ -30,7 +35,7 @@ def interrupted(service: Service) -> Site:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("service", [DUMPING, replace(DUMPING, replicate=OFTEN)], ids=("ordinary", "replicated"))
+@pytest.mark.parametrize("service", [PUBLISHED, replace(DUMPING, replicate=OFTEN)], ids=("ordinary", "replicated"))
 def test_an_interrupted_load_is_repeated_in_empty_volumes(service: Service) -> None:
     it = interrupted(service)
     it.until(it.is_restored, 120.0)
@@ -39,11 +44,11 @@ def test_an_interrupted_load_is_repeated_in_empty_volumes(service: Service) -> N
 
 @pytest.mark.long
 def test_a_load_is_not_repeated_if_clients_could_connect() -> None:
-    it = interrupted(PUBLISHED)
+    it = interrupted(replace(PUBLISHED, network_mode="host"))
     it.cluster.run(30.0)
     (failure,) = it.status()["restore"]["failures"]
     assert (failure["is_retried"], len(it.store.loads), it.starts) == (False, 1, [("db/1", ())])
-    assert "clients may have written" in failure["reason"]
+    assert "may have written to it" in failure["reason"]
     it.restore()
     it.until(it.is_restored)
     assert (it.starts[0], len(it.store.loads)) == (("db/1", ()), 2)
@@ -74,7 +79,9 @@ def test_the_attempts_are_bounded_across_restarts_and_their_data_is_told_from_th
         ((DUMPING,), [replace(DATA, name="other")], "the restore did not create shop_data"),
         ((replace(DUMPING, same_everywhere=("data",)),), [DATA], "the restore did not create data"),
         ((DUMPING,), [replace(DATA, slots=("db/1", "web/1"))], "it shares its data with web/1"),
-        ((DUMPING, replace(CLIENT, depends_on=())), [DATA], "web may have written to it"),
+        ((PUBLISHED, replace(CLIENT, depends_on=())), [DATA], ""),
+        ((DUMPING, replace(WEB, network_of="db")), [DATA], ""),
+        ((DUMPING, replace(WEB, network_of="db", depends_on=())), [DATA], SHARED_NAMESPACE),
     ],
 )
 def test_obstacles_to_another_load(services: tuple[Service, ...], parts: list[BackupPart], expected: str) -> None:
@@ -83,11 +90,104 @@ def test_obstacles_to_another_load(services: tuple[Service, ...], parts: list[Ba
 
 @pytest.mark.long
 def test_a_tiny_dump_is_a_warning_until_a_label_dismisses_it() -> None:
-    db = replace(DUMPING, backup=BackupMethod(dump=("dump-nothing",), load=("load",)))
-    it = Site(shop(db), hosts=1)
+    it = Site(shop(TINY), hosts=1)
     (warning,) = it.backup()["warnings"]
     assert "the dump of db/1 has only 1,024 bytes" in warning
     assert (it.status()["state"], it.status()["backup"]["warning"]) == ("whole", warning)
     assert IGNORE_SMALL_DUMP in str(it.cluster.answer(it.member, "doctor")["findings"])
-    settled(it.cluster, shop(replace(db, service_labels=((IGNORE_SMALL_DUMP, "true"),))))
+    settled(it.cluster, shop(replace(TINY, service_labels=((IGNORE_SMALL_DUMP, "true"),))))
     assert (it.backup()["warnings"], it.status()["backup"]["warning"], len(it.starts)) == ([], "", 1)
+
+
+@pytest.mark.long
+def test_tiny_dumps_replace_only_each_other_until_a_label_accepts_them() -> None:
+    keep = Retention(last=2)
+    it = Site(shop(DUMPING, keep=keep), hosts=1)
+    good = [it.backup()["id"] for _ in range(2)]
+    settled(it.cluster, shop(TINY, keep=keep))
+    tiny = [it.backup()["id"] for _ in range(4)]
+    assert it.ids()[::-1] == [*good, *tiny[2:]]
+    settled(it.cluster, shop(replace(TINY, service_labels=((IGNORE_SMALL_DUMP, "true"),)), keep=keep))
+    accepted = [it.backup()["id"] for _ in range(2)]
+    assert it.ids()[::-1] == accepted
+
+
+@pytest.mark.long
+def test_a_dump_that_is_always_tiny_does_not_hide_that_another_one_has_shrunk() -> None:
+    keep, cache = Retention(last=1), replace(TINY, name="cache", mounts=(replace(VOLUME, source="cache"),))
+    it = Site(shop(DUMPING, cache, keep=keep), hosts=1)
+    good = [it.backup()["id"] for _ in range(2)]
+    settled(it.cluster, shop(TINY, cache, keep=keep))
+    tiny = [it.backup()["id"] for _ in range(2)]
+    assert it.ids() == [tiny[-1], good[-1]]
+
+
+def closed_site(*services: Service) -> tuple[Site, list[bool]]:
+    """Return a site with a backup, and a list that gets for each later start of ``db`` whether it was closed."""
+    it, found = Site(shop(*services), hosts=1, has_private_networks=True), list[bool]()
+    it.backup()
+
+    def started(host: Host, request: StartRequest) -> None:
+        if request.labels.slot == "db/1":
+            own = tuple(each.address for each in request.attachments)
+            found.append([(each.addresses, each.ports) for each in it.store.closed(host)] == [(own, PUBLISHED.ports)])
+
+    it.cluster.driver.watch_starts(started)
+    return it, found
+
+
+@pytest.mark.long
+@pytest.mark.every_case
+@pytest.mark.parametrize("with_host", [False, True], ids=("agent killed", "power cut"))
+def test_a_database_is_closed_from_before_its_start_until_it_is_loaded(with_host: bool) -> None:
+    it, was_closed = closed_site(PUBLISHED, WEB)
+    (host,) = it.cluster.hosts
+    host.engine.behave("db", Behaviour(healthy_after_s=5.0))
+    it.restore()
+    for has_come in (lambda: it.starts, lambda: it.store.loads, lambda: it.state.restores[0].loaded):
+        assert it.cluster.run_until(has_come, 60.0, 0.001)
+        assert it.store.closed(host)
+        it.cluster.kill(host, with_host)
+        it.cluster.start(host)
+    it.until(lambda: it.status()["restore"]["waiting"] == [])
+    assert (was_closed, it.store.closed(host)) == ([True] * (2 + with_host), [])
+
+
+@pytest.mark.long
+def test_a_database_that_cannot_be_closed_keeps_its_data() -> None:
+    it, was_closed = closed_site(PUBLISHED)
+    data, it.store.firewall_error = it.data("db/1"), "nft is not installed"
+    it.restore()
+    it.cluster.run(8.0)
+    assert "nft is not installed" in str(it.status()["restore"]["failures"])
+    assert (list(it.member.data.contents.values()), was_closed) == ([data], [])
+    it.store.firewall_error = ""
+    it.until(it.is_restored)
+    assert was_closed == [True]
+
+
+@pytest.mark.long
+def test_giving_up_a_load_opens_the_database_and_makes_its_data_the_users() -> None:
+    failing = shop(replace(PUBLISHED, backup=BackupMethod(dump=("dump",), load=("false",))))
+    it, _ = closed_site(*failing.services)
+    (host,) = it.cluster.hosts
+    it.restore()
+    it.until(lambda: it.store.loads)
+    it.cluster.answer(host, "remove", {"app": "shop"})
+    it.cluster.run(10.0)
+    assert it.store.closed(host) == []
+    settled(it.cluster, failing)
+    it.restore()
+    it.until(lambda: it.starts)
+    assert [row["is_partial"] for row in it.status()["restore"]["set_aside"]] == [False]
+
+
+@pytest.mark.long
+def test_only_the_members_of_a_database_cluster_reach_each_other_during_a_load() -> None:
+    standby = replace(DB, name="standby", mounts=(replace(VOLUME, source="standby"),))
+    it, _ = closed_site(PUBLISHED, standby, Service("psql", image="db"))
+    (host,) = it.cluster.hosts
+    it.restore()
+    it.until(lambda: it.store.loads)
+    (closed,), addresses = it.store.closed(host), it.state.allocation.addresses("default")
+    assert {slot for (_, slot), address in addresses.items() if address in closed.admitted} == {"db/1", "standby/1"}

@@ -114,7 +114,15 @@ def snapshot_restore(it: Scene) -> None:
 def restored_import(it: Scene) -> None:
     local = group(it.home).local
     it.home.data.contents[local.mounts[0].name] = (FROM_BACKUP,)
-    group(it.home).home.import_restored(local.owner, local.mounts)
+    operation = group(it.home).home.import_restored(local.owner, local.mounts)
+
+    def store_kept_state() -> None:
+        if operation.unstored is not None:
+            it.cluster.act(it.home, lambda agent, now: operation.note_stored() or [])
+        elif not operation.is_over and it.home.agent is not None:
+            it.cluster.clock.after(0.01, store_kept_state)
+
+    store_kept_state()
 
 
 # Interruptions, besides ``shutdown``

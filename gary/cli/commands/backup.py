@@ -154,7 +154,7 @@ def restore(
         answer = begin_restore(agent, found, replaces=replace, is_quiet=as_json)
         plan["generation"] = answer.get("generation")
         if not detach:
-            plan["set_aside"] = finish_restore(agent, answer, timeout_s, as_json=as_json)
+            plan |= finish_restore(agent, answer, timeout_s, as_json=as_json)
         plan["missing"] = missing_steps(agent, found, secret_file)
         if not as_json:
             print_stdout(*restored_lines(plan))

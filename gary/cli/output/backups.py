@@ -72,8 +72,14 @@ def plan_lines(plan: Answer) -> list[str]:
     ]
 
 
-def _set_aside_line(row: Answer, label: str) -> str:
-    return f"{'data of a failed load' if row.get('is_partial') else label} on {row.get('node_name')}: {row.get('name')}"
+def _kept_lines(restore: Answer, label: str) -> list[str]:
+    """Return a line for each volume, path and snapshot that has data which the restore has replaced."""
+    kept = [(row, f"snapshot {row.get('id')} of {row.get('slot')}") for row in rows_of(restore, "snapshots")]
+    kept += [(row, cell(row.get("name"))) for row in rows_of(restore, "set_aside")]
+    return [
+        f"{'data of an unfinished restore' if row.get('is_partial') else label} on {row.get('node_name')}: {name}"
+        for row, name in kept
+    ]
 
 
 def restored_lines(plan: Answer) -> list[str]:
@@ -82,7 +88,7 @@ def restored_lines(plan: Answer) -> list[str]:
         lines = [f"{name}: restored from backup {cell(plan.get('id'))}"]
     else:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
-    lines += [f"  {_set_aside_line(row, 'previous data')}" for row in rows_of(plan, "set_aside")]
+    lines += [f"  {line}" for line in _kept_lines(plan, "previous data")]
     if missing := rows_of(plan, "missing"):
         lines += ["", "Still missing:"]
     for step in missing:
@@ -102,7 +108,7 @@ def needs_backup_details(status: Answer) -> bool:
     """Whether ``status_lines`` has more to say than ``last_backup_line``."""
     backup, restore = as_mapping(status.get("backup")), as_mapping(status.get("restore"))
     findings = *map(backup.get, ("is_overdue", "is_paused", "failure", "warning")), restore.get("waiting")
-    return any((*findings, restore.get("set_aside"), as_mapping(backup.get("check")).get("damage")))
+    return any((*findings, _kept_lines(restore, ""), as_mapping(backup.get("check")).get("damage")))
 
 
 def status_lines(status: Answer) -> list[str]:
@@ -124,5 +130,4 @@ def status_lines(status: Answer) -> list[str]:
     ]
     if waiting := ", ".join(as_strings(restore.get("waiting"))):
         lines.append(f"restoring backup {cell(restore.get('backup'))}: waiting for {waiting}")
-    kept = rows_of(restore, "set_aside")
-    return [*lines, *(_set_aside_line(row, "data from before the restore,") for row in kept)]
+    return [*lines, *_kept_lines(restore, "data from before the restore,")]

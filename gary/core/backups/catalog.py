@@ -29,6 +29,7 @@ MANIFEST_FORMAT = 1
 ID_SIZE_BYTES = 4
 GAP_S_MIN, GAP_S_MAX = 60 * 3600, 35 * 86_400
 """A backup that follows over twice the previous gap, within these limits, may come from a clock that has jumped."""
+_SMALL_DUMP = "small-dump="
 
 
 class Role(StrEnum):
@@ -54,18 +55,25 @@ class BackupName:
         named = {"app": self.application, "deployment": self.deployment, "backup": self.id, "started": self.started_s}
         return ("gary", *(f"{key}={value}" for key, value in named.items()), f"role={role}")
 
-    def manifest_tags(self, parts: int, size_bytes: int, date_s: int) -> tuple[str, ...]:
-        return (*self.tags(Role.MANIFEST), f"parts={parts}", f"bytes={size_bytes}", f"date={date_s}")
+    def manifest_tags(
+        self, parts: int, size_bytes: int, date_s: int, small_dumps: Iterable[Slot] = ()
+    ) -> tuple[str, ...]:
+        small = (f"{_SMALL_DUMP}{slot}" for slot in small_dumps)
+        return (*self.tags(Role.MANIFEST), f"parts={parts}", f"bytes={size_bytes}", f"date={date_s}", *small)
 
 
 @dataclass(frozen=True, slots=True)
 class CompleteBackup:
-    """``date_s``: the Unix time of its start, on the clock of its coordinator."""
+    """``date_s``: the Unix time of its start, on the clock of its coordinator.
+
+    ``small_dumps``: the slots whose dumps were implausibly small.
+    """
 
     name: BackupName
     manifest: str
     size_bytes: int
     date_s: int
+    small_dumps: frozenset[Slot] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +161,10 @@ def _date_s(name: BackupName, manifest: Snapshot) -> int:
     return min(time_s for time_s in known if time_s is not None)
 
 
+def _small_dumps(manifest: Snapshot) -> frozenset[Slot]:
+    return frozenset(tag.removeprefix(_SMALL_DUMP) for tag in manifest.tags if tag.startswith(_SMALL_DUMP))
+
+
 def _is_same_deployment(one: BackupName, other: BackupName) -> bool:
     return (one.deployment, one.application) == (other.deployment, other.application)
 
@@ -167,7 +179,9 @@ def complete_backups(snapshots: Sequence[Snapshot]) -> list[CompleteBackup]:
     """Return the complete backups of all applications and clusters, newest first."""
     parts = Counter(name_of(snapshot) for snapshot in snapshots if _tags(snapshot).get("role") == Role.PART)
     found = [
-        CompleteBackup(name, snapshot.id, _number(tags.get("bytes", "")) or 0, _date_s(name, snapshot))
+        CompleteBackup(
+            name, snapshot.id, _number(tags.get("bytes", "")) or 0, _date_s(name, snapshot), _small_dumps(snapshot)
+        )
         for snapshot in snapshots
         if (tags := _tags(snapshot)).get("role") == Role.MANIFEST and (name := name_of(snapshot)) is not None
         if (expected := _number(tags.get("parts", ""))) is not None and parts[name] >= expected
@@ -220,19 +234,25 @@ def _plausibly_dated(dates_s: Mapping[BackupName, int]) -> list[BackupName]:
 
 
 def obsolete_snapshots(
-    snapshots: Sequence[Snapshot], latest: BackupName, date_s: int, keep: Retention
+    snapshots: Sequence[Snapshot], latest: BackupName, date_s: int, keep: Retention, small_dumps: Iterable[Slot] = ()
 ) -> tuple[str, ...]:
     """Return the snapshots to remove now that the backup ``latest``, dated ``date_s``, is complete.
 
     These are the deployment's expired backups, its first passes, and the remains of its failed backups. A backup that
     began later is left alone and does not count: it may be in progress.
+
+    A backup with one of the ``small_dumps`` may lack that slot's data. So ``keep`` is applied again for each such slot,
+    to the other backups. The doubtful ones expire as usual, but take no good one's place.
     """
 
     def is_earlier(name: BackupName) -> bool:
         return _is_same_deployment(name, latest) and name.started_s < latest.started_s
 
-    earlier = {backup.name: backup.date_s for backup in complete_backups(snapshots) if is_earlier(backup.name)}
-    kept = kept_backups({latest: date_s, **earlier}, keep)
+    backups = [CompleteBackup(latest, "", 0, date_s, frozenset(small_dumps))]
+    backups += (backup for backup in complete_backups(snapshots) if is_earlier(backup.name))
+    kept = kept_backups({backup.name: backup.date_s for backup in backups}, keep)
+    for slot in {slot for backup in backups for slot in backup.small_dumps}:
+        kept |= kept_backups({backup.name: backup.date_s for backup in backups if slot not in backup.small_dumps}, keep)
     return tuple(
         snapshot.id
         for snapshot in snapshots

@@ -34,7 +34,7 @@ from gary.core.io.backup_requests import (
 )
 from gary.core.tasks import Cancelled, Future, TaskFailed
 from gary.identity import NodeId, Slot, service_of
-from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
+from gary.spec import Backup, BackupPart, Origin, PartKind, Spec, SpecError
 from gary.spec.codec import part_from_json
 from gary.spec.readers import list_of
 from gary.spec.repositories import Backend
@@ -103,6 +103,7 @@ class BackupRun:
         self._removed = 0
         self._warning = ""
         self._slot_warnings: list[str] = []
+        self._small_dumps: list[Slot] = []
 
     @property
     def is_saving(self) -> bool:
@@ -230,9 +231,13 @@ class BackupRun:
                 if isinstance(warnings := response.get("warnings"), list):  # Gary 0.16 sends none.
                     self._slot_warnings += map(str, warnings)
                 try:
-                    return list_of(part_from_json)(parts, "parts")
+                    saved = list_of(part_from_json)(parts, "parts")
                 except SpecError as error:
                     raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
+                dumps = [part.name for part in saved if part.kind is PartKind.DUMP]
+                small = response.get("small_dumps", dumps if warnings else [])  # Gary 0.17 only warns of them.
+                self._small_dumps += (slot for slot in dumps if isinstance(small, list) and slot in small)
+                return saved
         raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response")
 
     async def _finish(self, access: Access, manifest: Manifest) -> tuple[Snapshot, ...]:
@@ -249,7 +254,7 @@ class BackupRun:
         parts = tuple(replace(part, snapshot=ids[part.snapshot]) for part in manifest.parts)
         manifest = replace(manifest, parts=parts, content=ids.get(manifest.content, ""))
         self._size_bytes += sum(part.size_bytes for part in parts)
-        tags = self.name.manifest_tags(len(ids), self._size_bytes, self._date_s)
+        tags = self.name.manifest_tags(len(ids), self._size_bytes, self._date_s, self._small_dumps)
         with self._naming_host():
             await self.job.tasks.io(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
         self._manifest = manifest
@@ -270,7 +275,8 @@ class BackupRun:
         return not self._warning
 
     async def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> None:
-        if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._date_s, self._backup.keep)):
+        obsolete = catalog.obsolete_snapshots(snapshots, self.name, self._date_s, self._backup.keep, self._small_dumps)
+        if not obsolete:
             return
         if unsaved := unsaved_services(self._state):
             self._warning = f"no old backup was removed, because this one lacks {unsaved[0]}, which is scaled to 0"

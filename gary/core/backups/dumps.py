@@ -7,12 +7,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from gary.core.backups.planning import PlannedPart, method_of
 from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
 from gary.core.deployments.data.replicated_groups import group_with
-from gary.core.deployments.data.restores import is_named_in
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.io.backup_requests import Reading
 from gary.identity import Slot
-from gary.spec import BackupPart, MountType, PartKind, Service
+from gary.spec import BackupPart, MountType, PartKind
 
 REPEAT_DELAYS_S = (10.0, 60.0)
 """How long each repeated load waits once its container is healthy. The check may pass on a temporary server."""
@@ -24,19 +23,22 @@ _AFTER_TEMPORARY_SERVER = (
 )
 
 
-def small_dump_warnings(state: State, saved: Iterable[BackupPart], planned: Sequence[PlannedPart]) -> Iterator[str]:
-    """Yield a warning for each dump that is tiny beside the files that it replaces. That it lacks data is a guess."""
+def small_dumps(
+    state: State, saved: Iterable[BackupPart], planned: Sequence[PlannedPart]
+) -> Iterator[tuple[Slot, str]]:
+    """Yield each slot whose dump is tiny beside its files, with a warning. That the dump lacks data is a guess."""
     for dump in (part for part in saved if part.kind is PartKind.DUMP):
         service = state.service(dump.name)
         if service is None or dict(service.service_labels).get(IGNORE_SMALL_DUMP, "").lower() == "true":
             continue
         replaced = (item for item in planned if item.reading is Reading.ROOT and dump.name in item.part.slots)
         if (size_bytes := sum(item.data.size_bytes for item in replaced)) > dump.size_bytes * _SIZE_RATIO_MAX:
-            yield (
-                f"the dump of {dump.name} has only {dump.size_bytes:,} bytes, but its files have {size_bytes:,}: check "
-                f"that the dump command covers every database; if it does, set '{IGNORE_SMALL_DUMP}: \"true\"' in the "
-                "service's deploy.labels"
+            warning = (
+                f"the dump of {dump.name} has only {dump.size_bytes:,} bytes, but its files have {size_bytes:,}, so "
+                "this backup replaces no older one with a plausible dump: check that the dump command covers every "
+                f"database; if it does, set '{IGNORE_SMALL_DUMP}: \"true\"' in the service's deploy.labels"
             )
+            yield dump.name, warning
 
 
 def load_command(state: State, slot: Slot) -> tuple[str, ...]:
@@ -52,8 +54,11 @@ def load_command(state: State, slot: Slot) -> tuple[str, ...]:
     return command
 
 
-def obstacle_to_repeat(state: State, slot: Slot, parts: Iterable[BackupPart]) -> str:
-    """Return why the slot's ``parts`` must not be placed again for another load, or an empty string."""
+def obstacle_to_repeat(state: State, slot: Slot, parts: Iterable[BackupPart], *, has_addresses: bool = True) -> str:
+    """Return why the slot's ``parts`` must not be placed again for another load, or an empty string.
+
+    ``has_addresses``: the slot is in a private network, where all its ports can be closed.
+    """
     service, files = state.service(slot), [part for part in parts if part.kind is not PartKind.DUMP]
     if service is None or not files:
         return "it has no volume that the restore created"
@@ -66,15 +71,17 @@ def obstacle_to_repeat(state: State, slot: Slot, parts: Iterable[BackupPart]) ->
     users = {*(user for part in files for user in part.slots), *(() if group is None else group.writers)}
     if others := users - {slot}:
         return f"it shares its data with {min(others)}"
-    if service.ports or service.network_mode == "host" or service.network_of:
-        return "clients may have written to it through its ports"
-    clients = [other.name for other in state.services.values() if _may_write_to(state, other, service)]
-    return f"{clients[0]} may have written to it" if clients else ""
+    if service.network_mode == "host" or service.network_of or service.name in _network_owners(state):
+        return "programs that share its network namespace may have written to it"
+    if not has_addresses and any(port.host is None for port in service.ports):
+        return "clients may have written to it through a port that the engine has chosen"
+    return ""
 
 
-def _may_write_to(state: State, client: Service, server: Service) -> bool:
-    """Whether ``client`` is set up to connect to ``server``, and the restore does not keep it stopped."""
-    if client is server or any(each.service == server.name for each in dependencies_through_jobs(state, client.name)):
-        return False
-    settings = (*(value for _, value in client.environment), *(client.command or ()), client.network_of)
-    return is_named_in(server, settings)
+def _network_owners(state: State) -> set[str]:
+    """Return the services whose network namespace has another service that a restore keeps running."""
+    return {
+        each.network_of
+        for each in state.services.values()
+        if all(needed.service != each.network_of for needed in dependencies_through_jobs(state, each.name))
+    }

@@ -29,10 +29,13 @@ class JobNode(Protocol):
 
 
 class Job:
-    """``step`` says what the job is doing. ``failure`` is set if it has ended with ``TaskFailed``, or was aborted."""
+    """``step`` says what the job is doing. ``failure`` is set if it has ended with ``TaskFailed``, or was aborted.
 
-    def __init__(self, here: JobNode) -> None:
-        self.id, self.tasks, self._names = here.random_hex(ID_SIZE_BYTES), here.tasks, here.cluster.display_name
+    ``id``: that of an earlier job whose staging area it continues with.
+    """
+
+    def __init__(self, here: JobNode, id: str = "") -> None:
+        self.id, self.tasks, self._names = id or here.random_hex(ID_SIZE_BYTES), here.tasks, here.cluster.display_name
         self.step, self.failure, self.is_running = "", "", False
         self._task = Future[None]()
         self._percent = ("", 0)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from gary.core.backups.drill_removal import ends_with_command, remove_drill
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
 from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, last_record
+from gary.core.deployments.data.restores import missing_files, record_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.health.problems import of_backups
 from gary.core.tasks import Future
@@ -34,9 +35,11 @@ class BackupManager:
 
     @property
     def copies(self) -> frozenset[str]:
-        """The IDs of the staging areas that restores are filling."""
+        """The IDs of the staging areas that restores are filling, or have begun to switch to."""
         restorers = (work.restorer for work in self._work.values() if work.restorer is not None)
-        return frozenset(restorer.job.id for restorer in restorers if restorer.job is not None)
+        states, node = (each.state for each in self._node.deployments.values() if each.state.restores), self._node.node
+        switching = (record_of(state, node).copy for state in states if missing_files(state, node))
+        return frozenset((*(each.job.id for each in restorers if each.job is not None), *filter(None, switching)))
 
     @property
     def slots(self) -> frozenset[tuple[DeploymentId, Slot]]:
@@ -120,7 +123,7 @@ class BackupManager:
             backup = None if deployment is None else backup_of(deployment.state)
             source = None if deployment is None or deployment.state.is_removed else self.drill_sources.get(id)
             if id in self._work and (not (backup or source) or self._work[id].deployment is not deployment):
-                self._work.pop(id).drop()
+                self._work.pop(id).end()
             if deployment is not None and backup is not None:
                 self.work_for(deployment).advance(backup)
             elif deployment is not None and source is not None:

@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from gary.core.backups.closed_slots import ClosedSlots, have_stopped
 from gary.core.backups.dumps import REPEAT_DELAYS_S, load_command, obstacle_to_repeat
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
 from gary.core.backups.planning import data_of, replaceable_data
-from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
+from gary.core.backups.replicated_data import are_settled, groups_with, import_restored, make_lasting
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.data import restores
-from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, RestoreRecord
+from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.io.backup_requests import LoadDump
-from gary.core.io.data_requests import PrepareCopy, SwitchToCopy
+from gary.core.io.data_requests import DataOwner, PrepareCopy, SwitchToCopy
 from gary.core.moves.node_interface import owner_of
 from gary.core.stored.write_queue import After
 from gary.core.tasks import Cancelled, TaskFailed, wait_for
@@ -41,7 +43,7 @@ class Restorer:
     volumes are placed again before the next one.
     """
 
-    def __init__(self, here: BackupNode, deployment: Deployment, restore: str) -> None:
+    def __init__(self, here: BackupNode, deployment: Deployment, restore: str, closed: ClosedSlots) -> None:
         self.restore = restore
         self.job: Job | None = None
         self._node = here
@@ -51,8 +53,7 @@ class Restorer:
         self._retry_s = RETRY.first_s
         self._has_switched = False
         self._last_error = ""
-        own = (record for record in deployment.state.restores if record.node == here.node)
-        self._half_loaded_before = {slot for record in own for slot in record.half_loaded}
+        self._closed = closed
 
     def progress(self) -> dict[Slot, str]:
         return {} if self.job is None else dict.fromkeys(self._slots, self.job.progress())
@@ -72,21 +73,22 @@ class Restorer:
             state, record = self._deployment.state, self._record()
         missing, clashing = restores.missing_files(state, here.node), restores.clashing_slots(state, here.node)
         for slot, parts in restores.unfinished(state).items():
-            dump, is_new = restores.dump_in(parts), slot not in dict(self._record().failed)
-            if dump is not None and is_new and slot not in missing and (container := self._healthy_container(slot)):
+            dump, is_new = restores.dump_in(parts), slot not in (*dict(record.failed), *record.loaded)
+            is_due = is_new and slot not in missing and self._closed.is_closed(slot)
+            if dump is not None and is_due and (container := self._healthy_container(slot)):
                 self._start((slot,), partial(self._load, source, dump, container))
                 return
         due = {slot: parts for slot, parts in missing.items() if slot in promised - clashing}
         if due and here.clock.now >= self._retry_at:
             # Groups may use the same ordinary volume on the way to their live data, so each has a job of its own.
-            # So do repeated loads, whose data must not be listed as the data from before the restore.
-            kinds = {slot: (restores.store_of(state, slot), slot in record.repeated) for slot in due}
+            # So do repeated attempts, whose data must not be listed as the data from before the restore.
+            kinds = {slot: (restores.store_of(state, slot), slot in record.half_restored) for slot in due}
             first = next(iter(kinds.values()))
             due = {slot: parts for slot, parts in due.items() if kinds[slot] == first}
             parts = {index: part for parts in due.values() for index, part in parts.items()}
-            self._start(tuple(due), partial(self._place, source, parts))
+            self._start(tuple(due), partial(self._place, source, parts), record.copy)
 
-    def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Awaitable[None]]) -> None:
+    def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Awaitable[None]], copy: str = "") -> None:
         here, id = self._node, self._deployment.id
 
         def ended() -> None:
@@ -94,7 +96,7 @@ class Restorer:
             here.moves.look_soon(id)  # This removes the staging area of a failed attempt.
             here.evaluate(id)
 
-        self.job, self._slots = Job(here), tuple(slots)
+        self.job, self._slots = Job(here, copy), tuple(slots)
         here.moves.look_soon(id)
         self.job.start(steps(self.job), ended)
 
@@ -112,7 +114,10 @@ class Restorer:
         return container.id if container is not None and is_ready and container.health is Health.HEALTHY else ""
 
     def _record_done(self) -> None:
-        """Record the slots without a dump that now have this node as their home, or have been healthy here."""
+        """Record the slots without a dump that now have this node as their home, or have been healthy here.
+
+        A slot with a dump is done once that is loaded, and clients can reach it.
+        """
         state, node = self._deployment.state, self._node.node
         pending, missing = restores.unfinished(state), restores.missing_files(state, node)
         done = [
@@ -121,6 +126,7 @@ class Restorer:
             if promise.slot in pending and promise.slot not in missing and not restores.dump_in(pending[promise.slot])
             if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in data_on(state, node))
         ]
+        done += [slot for slot in pending if slot in self._record().loaded and self._closed.is_open(slot)]
         if done and not self._deployment.slot_supervisor.stopped_for_now:
             self._write(replace(self._record(), done=(*self._record().done, *done)))
 
@@ -128,7 +134,7 @@ class Restorer:
         here, supervisor = self._node, self._deployment.slot_supervisor
         began_at, self._has_switched = here.clock.now, False
         try:
-            set_aside = await self._download_and_switch(job, source, list(parts.values()))
+            await self._replace_data(job, source, parts)
         except (TaskFailed, Cancelled) as error:
             self._retry_at = here.clock.now + self._retry_s
             if self._has_switched or here.clock.now > began_at + QUICK_S:
@@ -140,41 +146,69 @@ class Restorer:
                 self._last_error = message
                 self._tell(message)
             return
+        record, dumps = self._record(), {part.name for part in parts.values() if part.kind is PartKind.DUMP}
+        unused = tuple(sorted({*record.unused}.difference(self._slots) | dumps))
+        record = replace(record, placed=(*record.placed, *parts), failure="", copy="", staged=(), unused=unused)
         # If the slots started before the record is on disk, a crash would replace what they wrote.
-        supervisor.stopped_for_now = dict.fromkeys(self._slots, restores.RESTORING)
+        supervisor.stopped_for_now = {**self._closed.waiting, **dict.fromkeys(self._slots, restores.RESTORING)}
         try:
-            record = self._record()
-            if self._slots[0] in (*record.repeated, *self._half_loaded_before):
-                label, record = "data of the failed load", replace(record, partial=(*record.partial, *set_aside))
-            else:
-                label, record = "previous data", replace(record, set_aside=(*record.set_aside, *set_aside))
-            await wait_for(self._write, replace(record, placed=(*record.placed, *parts), failure=""))
+            await wait_for(self._write, record)
         finally:
-            supervisor.stopped_for_now = {}
-        kept = f"; the {label} is kept as {', '.join(set_aside)}" if set_aside else ""
-        self._tell(f"restored the files of {', '.join(self._slots)}{kept}")
+            supervisor.stopped_for_now = self._closed.waiting
+        self._tell(f"restored the files of {', '.join(self._slots)}")
 
-    async def _download_and_switch(self, job: Job, source: PartSource, parts: Sequence[BackupPart]) -> tuple[str, ...]:
-        deployment, parts = self._deployment, [part for part in parts if part.kind is not PartKind.DUMP]
-        data = tuple(map(data_of, parts))
+    async def _replace_data(self, job: Job, source: PartSource, parts: Mapping[int, BackupPart]) -> None:
+        here, deployment = self._node, self._deployment
+        files = {index: part for index, part in parts.items() if part.kind is not PartKind.DUMP}
         job.step = restores.RESTORING
-        here, supervisor = self._node, deployment.slot_supervisor
-        while not (supervisor.have_stopped(self._slots) and are_settled(here, deployment, self._slots)):
+        while not (have_stopped(here, deployment, self._slots) and are_settled(here, deployment, self._slots)):
             await job.tasks.sleep(STOP_POLL_S)
-        owner = owner_of(self._node, deployment, sorted({*self._slots, *(part.slots[0] for part in parts)}))
-        if not parts:
-            deployment.data_gate.restored(owner.services)
-            return ()
-        await job.tasks.io(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
-        job.step = "restoring its data from a backup"
-        await source.fill(job, parts)
-        self._has_switched = True
-        set_aside = await job.tasks.io(SwitchToCopy(job.id))
+        await self._closed.wait_until_closed(self._slots)
+        owner = owner_of(here, deployment, sorted({*self._slots, *(part.slots[0] for part in files.values())}))
+        if files:
+            self._note_set_aside(await self._switch(job, source, owner, files))
         deployment.data_gate.restored(owner.services)
-        for group in groups_with(here, deployment, self._slots):
+        for group in groups_with(here, deployment, self._slots) if files else ():
             job.step = "moving its data into replicated storage"
-            await import_restored(job, group, owner, tuple(found.mount for found in data))
-        return set_aside
+            await import_restored(job, group, owner, tuple(data_of(part).mount for part in files.values()), self._keep)
+            self._write(replace(self._record(), unused=tuple(sorted({*self._record().unused, *self._slots}))))
+            await make_lasting(job, group)
+
+    async def _switch(
+        self, job: Job, source: PartSource, owner: DataOwner, parts: Mapping[int, BackupPart]
+    ) -> tuple[str, ...]:
+        """Put ``parts`` in place as ordinary volumes and paths, and return the new names of what was there before.
+
+        All attempts use one staging area. So they tell their own data from the user's, and know where that has gone.
+        """
+        if self._record().staged == tuple(parts):
+            # It fails if an import has consumed the files. Any other cause recurs below, and is reported there.
+            with suppress(TaskFailed):
+                self._has_switched = True
+                return await job.tasks.io(SwitchToCopy(job.id))
+        former = replaceable_data(self._deployment.state, self._node.node, list(parts.values()))
+        if self._record().staged:
+            await wait_for(self._write, replace(self._record(), staged=()))
+        await job.tasks.io(PrepareCopy(job.id, owner, tuple(map(data_of, parts.values())), former))
+        job.step = "restoring its data from a backup"
+        await source.fill(job, list(parts.values()))
+        await wait_for(self._write, replace(self._record(), copy=job.id, staged=tuple(parts)))
+        self._has_switched = True
+        return await job.tasks.io(SwitchToCopy(job.id))
+
+    def _note_set_aside(self, names: Sequence[str]) -> None:
+        record = self._record()
+        if not (new := [name for name in names if name not in (*record.set_aside, *record.partial)]):
+            return
+        if self._slots[0] in record.half_restored:
+            label, record = "data of an unfinished restore", replace(record, partial=(*record.partial, *new))
+        else:
+            label, record = "previous data", replace(record, set_aside=(*record.set_aside, *new))
+        self._write(record)
+        self._tell(f"the {label} of {', '.join(self._slots)} is kept as {', '.join(new)}")
+
+    async def _keep(self, kept: KeptState) -> None:
+        await wait_for(self._write, replace(self._record(), kept=(*self._record().kept, kept)))
 
     async def _load(self, source: PartSource, dump: BackupPart, container: str, job: Job) -> None:
         slot = dump.name
@@ -189,12 +223,15 @@ class Restorer:
             if not (command := load_command(self._deployment.state, slot)):
                 raise TaskFailed("the service has no load command")
             access = source.access(job)
-            await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command))
+            await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command, slot))
+            for group in groups_with(self._node, self._deployment, (slot,)):
+                group.home.note_replaced()
+                await make_lasting(job, group)
         except (TaskFailed, Cancelled) as error:
             if self._is_current:
                 self._record_failed_load(slot, str(error))
             return
-        self._write(replace(self._record(), loading="", done=(*self._record().done, slot)))
+        self._write(replace(self._record(), loading="", loaded=(*self._record().loaded, slot)))
         self._tell(f"loaded the dump of {slot}")
 
     def _record_failed_load(self, slot: Slot, reason: str) -> None:
@@ -205,7 +242,7 @@ class Restorer:
         if (
             obstacle := f"it has failed {attempts} times"
             if is_last
-            else obstacle_to_repeat(state, slot, parts.values())
+            else obstacle_to_repeat(state, slot, parts.values(), has_addresses=self._closed.has_addresses(slot))
         ):
             reason += f" (not repeated: {obstacle})"
             self._write(replace(record, failed=(*record.failed, (slot, reason))))

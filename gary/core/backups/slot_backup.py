@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gary.core.backups.catalog import BackupName, Role, path_of
 from gary.core.backups.coverage import stopped_slots_with_data
-from gary.core.backups.dumps import small_dump_warnings
+from gary.core.backups.dumps import small_dumps
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
@@ -52,7 +52,7 @@ class SlotBackup:
         self._generation = deployment.state.effective
         self._asked_at = here.clock.now
         self._parts: list[BackupPart] = []
-        self._warnings: list[str] = []
+        self._small_dumps: dict[Slot, str] = {}
         self._stopped: list[Slot] = []
         self._stopped_s = 0.0
         self._holds: list[SnapshotHold] = []
@@ -69,7 +69,8 @@ class SlotBackup:
         if self.job.failure:
             return {"failure": self.job.failure}
         parts = list(map(part_to_json, self._parts))
-        return {"parts": parts, "stopped": self._stopped, "stopped_s": self._stopped_s, "warnings": self._warnings}
+        small = {"small_dumps": list(self._small_dumps), "warnings": list(self._small_dumps.values())}
+        return {"parts": parts, "stopped": self._stopped, "stopped_s": self._stopped_s, **small}
 
     def check(self) -> None:
         """Abort if the document no longer allows this work."""
@@ -119,7 +120,7 @@ class SlotBackup:
         for slot in self.slots:
             if command := method_of(state, slot).dump:
                 await self._dump(access, slot, command)
-        self._warnings += small_dump_warnings(state, self._parts, planned)
+        self._small_dumps = dict(small_dumps(state, self._parts, planned))
         final = [item for item in planned if item.stopped]
         job.step = "reading the files while the services run"
         await self._save(access, [item for item in planned if not item.stopped])

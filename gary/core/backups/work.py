@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.backups.catalog import BackupName
+from gary.core.backups.closed_slots import ClosedSlots
 from gary.core.backups.coordination import BackupRun
 from gary.core.backups.node_interface import EXITING, BackupNode, Json
 from gary.core.backups.part_sources import OwnRepository, PartSource
@@ -35,6 +36,7 @@ class BackupWork:
         self.run: BackupRun | None = None
         self.slots: SlotBackup | None = None
         self.restorer: Restorer | None = None
+        self._closed = ClosedSlots(here, deployment)
         self._tried_s = 0.0
         """When its last backup ended."""
         self._opened: Backup | None = None
@@ -42,7 +44,11 @@ class BackupWork:
         self._timer: tuple[int, float] | None = None
         """The ID of the schedule's timer, and its time."""
 
-    def drop(self, reason: str = "the application or its backup settings were removed") -> None:
+    def end(self) -> None:
+        self._abort("the application or its backup settings were removed")
+        self._closed.end()
+
+    def _abort(self, reason: str) -> None:
         self._set_timer(math.inf)
         for task in (self.run, self.slots, self.restorer):
             if task is not None and task.job is not None:
@@ -68,9 +74,10 @@ class BackupWork:
                 self.restorer.job.abort("a newer restore replaced it")
             self.restorer = None
         if self._node.is_on_hold:
-            self.drop(ON_HOLD)
+            self._abort(ON_HOLD)
+        self._closed.advance()
         if self._may_act and restore is not None:
-            self.restorer = self.restorer or Restorer(self._node, deployment, restore.id)
+            self.restorer = self.restorer or Restorer(self._node, deployment, restore.id, self._closed)
             self.restorer.advance(source)
 
     def _follow_schedule(self, backup: Backup) -> None:

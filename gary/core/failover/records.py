@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
 from collections.abc import Sequence
@@ -191,6 +192,11 @@ class Report:
 def name_of(position: Position) -> str:
     term = position.term
     return f"{term.force:x}-{term.forced_by}-{term.number:x}-{term.candidate}.{position.sequence:x}"
+
+
+def short_id(position: Position) -> str:
+    """Return the ID by which operators name a snapshot."""
+    return hashlib.blake2b(name_of(position).encode(), digest_size=4).hexdigest()
 
 
 def note_of(snapshot: Snapshot) -> str:

@@ -13,7 +13,8 @@ from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
-from gary.identity import DeploymentId
+from gary.identity import DeploymentId, Slot
+from gary.spec import Port
 from gary.spec.repositories import Repository
 from gary.transfer.base import Content
 
@@ -156,7 +157,7 @@ class RestoreContent(IoRequest[None]):
 class RestoreData(IoRequest[None]):
     """Request to fill the staging area that a ``PrepareCopy`` with the job's ID has created, and to flush it to disk.
 
-    ``sources`` has the snapshot of each mount, and the path in it.
+    ``sources`` has the snapshot of each mount, and the path in it. What an earlier attempt has staged is deleted.
     """
 
     access: Access
@@ -165,13 +166,39 @@ class RestoreData(IoRequest[None]):
 
 @dataclass(frozen=True, slots=True)
 class LoadDump(IoRequest[None]):
-    """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed."""
+    """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed.
+
+    The mounts of ``slot``, whose container it is, are then flushed to disk.
+    """
 
     access: Access
     snapshot: str
     path: str
     container: str
     command: tuple[str, ...] = field(repr=False)
+    slot: Slot
+
+
+@dataclass(frozen=True, slots=True)
+class ClosedContainer:
+    """A container that only the IPv4 addresses ``admitted`` may connect to. It need not exist yet.
+
+    ``addresses`` and ``gateways``: those in its private networks. ``is_on_host``: it uses the host's network.
+    """
+
+    addresses: tuple[str, ...]
+    gateways: tuple[str, ...]
+    admitted: tuple[str, ...]
+    ports: tuple[Port, ...]
+    is_on_host: bool
+
+
+@dataclass(frozen=True, slots=True)
+class KeepClientsOut(IoRequest[None]):
+    """Request to close exactly these containers of a deployment, until the next such request or a reboot."""
+
+    deployment: DeploymentId
+    closed: tuple[ClosedContainer, ...]
 
 
 @dataclass(frozen=True, slots=True)

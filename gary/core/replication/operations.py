@@ -11,6 +11,7 @@ from typing import TypeVar
 from gary.core.failover.protocol import Position
 
 DATA_MISSING = "its replicated data is missing on this host"
+COPYING = "copying the data to its holders"
 T = TypeVar("T")
 
 

@@ -21,7 +21,6 @@ from gary.core.commands.backup_choice import backup_settings, describe_backup, r
 from gary.core.commands.command import failing_as
 from gary.core.commands.drill_data.renaming import renamed_mount, renamed_parts
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.replication.member_reports import short_id
 from gary.core.commands.replication.survey import STATUS_HINT
 from gary.core.content.artifacts import needed_to_run
 from gary.core.content.io_requests import Fetch, Find
@@ -35,7 +34,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import current_assignments
 from gary.core.drills.isolation import Isolated
-from gary.core.failover.records import name_of
+from gary.core.failover.records import name_of, short_id
 from gary.core.io.backup_requests import Access, RestoreContent, RestoreData
 from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.io.drill_requests import CopyFromSnapshots

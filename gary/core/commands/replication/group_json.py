@@ -22,6 +22,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.holder.lost_writes import replaced_at_s
+from gary.core.replication.operations import COPYING
 from gary.host_faults import HostFault, Overload
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -348,7 +349,8 @@ class GroupJson:
         if target is not None and target.failing:
             return "failing", target.failing
         if target is not None and target.is_running and home_of(self._state, survey.name) == progress.target:
-            return "done", ""
+            # A move replaces nothing: every copy that may take over after it has all writes from before it.
+            return ("running", COPYING) if target.is_copying and progress.kind != MOVE else ("done", "")
         return "starting", "" if target is None else target.failure or target.waiting
 
     def summary(self, surveys: Sequence[Survey]) -> Json:

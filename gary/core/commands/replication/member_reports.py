@@ -11,7 +11,7 @@ from gary.core.commands.command import Json
 from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.failover.protocol import Position, Record, first_term
-from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
+from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, short_id
 from gary.core.replication.operations import DATA_MISSING, Operation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.data.snapshots import StoreContents
@@ -81,7 +81,7 @@ class MemberReport:
       and resumes as soon as the voters answer.
     - ``written_bytes_per_day`` and ``slow_sync_ms``: see ``DiskLoad``.
     - ``without_mounts``: its slots that ask for replication, and whose containers mount no data.
-    - ``is_deposed``: see ``Voter``.
+    - ``is_deposed``: see ``Voter``. ``is_copying``: it is the home, and its ``ReplacedData`` does not last yet.
     """
 
     record: Record
@@ -117,6 +117,7 @@ class MemberReport:
     is_deposed: bool = False
     is_behind: bool = False
     lacks_only_space: bool = False
+    is_copying: bool = False
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -142,11 +143,6 @@ def _schema(kind: Any) -> Any:
 
 
 _REPORT: Json = _schema(MemberReport)
-
-
-def short_id(position: Position) -> str:
-    """Return the ID by which operators name a snapshot."""
-    return hashlib.blake2b(name_of(position).encode(), digest_size=4).hexdigest()
 
 
 def encode(report: MemberReport) -> Json:
@@ -205,6 +201,7 @@ def own_report(group: Group) -> MemberReport:
         slow_sync_ms=local.store.load.slow_sync_ms(local.now),
         without_mounts=_without_mounts(group) if is_home else [],
         is_deposed=local.voter.is_deposed,
+        is_copying=is_home and not group.home.replaced.is_lasting,
     )
 
 

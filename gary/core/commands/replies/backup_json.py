@@ -11,6 +11,7 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.data import restores
 from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
 from gary.core.deployments.documents.state import State
+from gary.core.failover.records import short_id
 from gary.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
 from gary.spec.repositories import Backend, backend_of
@@ -63,9 +64,19 @@ def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
         for kept, is_partial in ((record.set_aside, False), (record.partial, True))
         for name in kept
     ]
+    snapshots = [
+        {
+            "node_name": names(record.node),
+            "slot": kept.slot,
+            "id": short_id(kept.position),
+            "is_partial": kept.is_partial,
+        }
+        for record in records
+        for kept in record.kept
+    ]
     clashing = sorted(slot for node in state.holders for slot in restores.clashing_slots(state, node))
     progress = {"waiting": list(pending), "needs_host": clashing, "failures": failures, "set_aside": set_aside}
-    return {"restore": {"id": restore.id, "backup": restore.backup, **progress}}
+    return {"restore": {"id": restore.id, "backup": restore.backup, **progress, "snapshots": snapshots}}
 
 
 def deploy_notes(old: Spec | None, new: Spec) -> list[str]:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
+from gary.core.failover.protocol import Position
+from gary.core.failover.records import decode_position
 from gary.identity import NodeId, Slot, is_node_id
 
 REASON_LENGTH_MAX = 1000
+_COPY_ID = re.compile("[0-9a-f]{0,64}")
+"""It becomes the name of a directory."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -58,6 +64,18 @@ class BackupRecord:
         return self.good_at_s - self.good_ahead_s
 
 
+class KeptState(NamedTuple):
+    """The snapshot of the group ``slot`` that ``restore`` has taken before replacing its data.
+
+    ``is_partial``: it has only what an unfinished restore has left.
+    """
+
+    restore: str
+    slot: Slot
+    position: Position
+    is_partial: bool
+
+
 @dataclass(frozen=True, slots=True)
 class RestoreRecord:
     """A node's progress with the restore that has the ID ``restore``.
@@ -67,6 +85,10 @@ class RestoreRecord:
     - ``loading``: the slot whose dump is being loaded. ``failed``: the slots whose load failed, with the reasons.
     - ``failure``: why the last attempt to restore files failed. ``set_aside``: the new names of the replaced data.
     - ``repeated``: a slot for each load that failed and is repeated. ``partial``: the new names of those loads' data.
+    - ``copy``: the staging area to which it has begun to switch, until the parts ``staged`` in it are placed.
+    - ``unused``: the slots whose data a restore has replaced, and no client has used since.
+    - ``loaded``: the slots whose dumps are loaded for good. They are done once clients can reach them.
+    - ``kept``: the snapshots of the replicated data that it has replaced.
     """
 
     node: NodeId
@@ -79,11 +101,16 @@ class RestoreRecord:
     set_aside: tuple[str, ...] = ()
     repeated: tuple[Slot, ...] = ()
     partial: tuple[str, ...] = ()
+    copy: str = ""
+    staged: tuple[int, ...] = ()
+    unused: tuple[Slot, ...] = ()
+    loaded: tuple[Slot, ...] = ()
+    kept: tuple[KeptState, ...] = ()
 
     @property
-    def half_loaded(self) -> set[Slot]:
-        """The slots whose load has begun, and has not succeeded."""
-        return {self.loading, *dict(self.failed), *self.repeated} - {"", *self.done}
+    def half_restored(self) -> set[Slot]:
+        """The slots whose data in place is not the user's, but that of an unfinished restore."""
+        return {self.loading, *dict(self.failed), *self.repeated, *self.unused} - {"", *self.loaded, *self.done}
 
 
 def encode_backup(record: BackupRecord) -> list[object]:
@@ -136,7 +163,9 @@ def encode_restore(record: RestoreRecord) -> list[object]:
     failed = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in record.failed}
     failure = record.failure[:REASON_LENGTH_MAX]
     repeats = [record.repeated, record.partial]
-    return [record.restore, record.placed, record.done, record.loading, failed, failure, record.set_aside, repeats]
+    steps = [record.copy, record.staged, record.unused, record.loaded, record.kept]
+    first = [record.restore, record.placed, record.done, record.loading]
+    return [*first, failed, failure, record.set_aside, repeats, steps]
 
 
 def decode_restore(node: str, fields: object) -> RestoreRecord:
@@ -148,7 +177,8 @@ def decode_restore(node: str, fields: object) -> RestoreRecord:
             indexes = tuple(index for index in placed if isinstance(index, int))
             reasons = tuple((str(slot), str(reason)) for slot, reason in failed.items())
             slots, names = tuple(map(str, done)), tuple(map(str, set_aside))
-            return RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names, *_repeats(rest))
+            record = RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names, *_repeats(rest))
+            return _with_steps(record, rest[1:])
     raise ValueError("invalid record of a restore")
 
 
@@ -157,3 +187,19 @@ def _repeats(trailing: Sequence[object]) -> tuple[tuple[Slot, ...], tuple[str, .
         case [[[*repeated], [*partial], *_], *_]:
             return tuple(map(str, repeated)), tuple(map(str, partial))
     return (), ()  # Gary 0.16 repeats no load.
+
+
+def _with_steps(record: RestoreRecord, trailing: Sequence[object]) -> RestoreRecord:
+    match trailing:
+        case [[str(copy), [*staged], [*unused], [*loaded], [*kept], *_], *_] if _COPY_ID.fullmatch(copy):
+            indexes = tuple(index for index in staged if isinstance(index, int))
+            record = replace(record, unused=tuple(map(str, unused)), loaded=tuple(map(str, loaded)))
+            return replace(record, copy=copy, staged=indexes, kept=tuple(map(_kept_state, kept)))
+    return record  # Gary 0.17 does not write them.
+
+
+def _kept_state(fields: object) -> KeptState:
+    match fields:
+        case [str(restore), str(slot), position, bool(is_partial), *_]:
+            return KeptState(restore, slot, decode_position(position), is_partial)
+    raise ValueError("invalid record of a restore")

@@ -8,8 +8,6 @@ too.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable
 from dataclasses import replace
 
 from gary.core.deployments.data.backup_records import RestoreRecord
@@ -17,7 +15,7 @@ from gary.core.deployments.data.replicated_groups import group_with, is_replicat
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.identity import NodeId, Slot, service_of, slot_order
-from gary.spec import BackupPart, PartKind, Restore, Service
+from gary.spec import BackupPart, PartKind, Restore
 
 RESTORING = "stopped until its data is restored from a backup"
 LOADING = "loading its dump from a backup"
@@ -40,8 +38,11 @@ def record_of(state: State, node: NodeId) -> RestoreRecord:
     last = next((record for record in state.restores if record.node == node), RestoreRecord(node, restore.id))
     if last.restore == restore.id:
         return last
-    if last.half_loaded:  # The data from before that restore is still the last that was in use.
-        return RestoreRecord(node, restore.id, set_aside=last.set_aside, partial=last.partial)
+    if last.half_restored or last.copy:  # The data from before that restore is still the last that was in use.
+        unused = tuple(sorted(last.half_restored))
+        return RestoreRecord(
+            node, restore.id, set_aside=last.set_aside, partial=last.partial, unused=unused, kept=last.kept
+        )
     return RestoreRecord(node, restore.id)
 
 
@@ -131,16 +132,11 @@ def waiting_slots(state: State, node: NodeId) -> dict[Slot, str]:
 def refuses_clients(state: State, slot: Slot) -> bool:
     """Whether the slot's service name must not lead to it while it starts, because a load will replace its data.
 
-    Replicas may need that name to find each other, and a health check may connect to it.
+    Replicas may need that name to find each other. A container's own name always leads to itself.
     """
     if dump_in(unfinished(state).get(slot, {})) is None or (service := state.service(slot)) is None:
         return False
-    return service.replicas == 1 and not is_named_in(service, service.healthcheck.test if service.healthcheck else ())
-
-
-def is_named_in(service: Service, settings: Iterable[str]) -> bool:
-    names = {service.name, service.hostname, *(alias.name for alias in service.aliases)}
-    return not names.isdisjoint(re.findall(r"[\w-]+", " ".join(settings)))
+    return service.replicas == 1
 
 
 def while_restoring(state: State, promise: Promise) -> Promise:

@@ -27,6 +27,7 @@ from gary.core.replication.document_entry import publish
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
 from gary.core.replication.home.recruiting import Recruiting
+from gary.core.replication.home.replaced_data import ReplacedData
 from gary.core.replication.home.resignation import NOTICE_S, Resignation
 from gary.core.replication.home.restores import STOPPED_FOR_IMPORT, Restore, RestoredImport, SnapshotRestore
 from gary.core.replication.home.snapshot_schedule import SnapshotSchedule
@@ -65,6 +66,7 @@ class Home:
             group, lease, self, lambda: (home.resignation for home in all_homes())
         )
         self.versions = Versions(group)
+        self.replaced = ReplacedData(group, lease)
         self.move: Move | None = None
         self.snapshot_restore: SnapshotRestore | None = None
         self.shutdown: Shutdown | None = None
@@ -187,13 +189,21 @@ class Home:
         self._operations.append(self.snapshot_restore)
         return self.snapshot_restore
 
-    def import_restored(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> RestoredImport:
-        """Import the ordinary ``mounts`` and the owner's anonymous volumes. The present state is kept as a snapshot."""
+    def import_restored(
+        self, owner: DataOwner, mounts: tuple[DataMount, ...], kept: Position | None = None, *, is_partial: bool = False
+    ) -> RestoredImport:
+        """Import the ordinary ``mounts`` and the owner's anonymous volumes. See ``RestoredImport``."""
         self._check_idle()
         self._group.store.forget_failure(ImportData)
         request = ImportData(self._group.saved.store, owner, mounts)
-        self._operations.append(operation := RestoredImport(self._group, request, self._schedule.note_replaced))
+        operation = RestoredImport(self._group, request, self.note_replaced, kept, is_partial=is_partial)
+        self._operations.append(operation)
         return operation
+
+    def note_replaced(self) -> None:
+        """Other data has replaced the live data. ``replaced`` tells when no failover can undo that."""
+        self._schedule.note_replaced()
+        self.replaced.note()
 
     def hold_snapshot(self) -> SnapshotHold:
         """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
@@ -348,7 +358,8 @@ class Home:
         is_known = group.store.contents is not None and (not self._schedule.is_starting or group.is_due(self._open_by))
         # The copies of services that have stopped for a handover do not get older.
         if is_known and not any(each.is_complete and each.stops_services for each in self._handovers):
-            group.save_voter(revise(group.voter, replace(group.record, minimum=self._schedule.minimum(group.now))))
+            minimum = max(self._schedule.minimum(group.now), self.replaced.minimum())
+            group.save_voter(revise(group.voter, replace(group.record, minimum=minimum)))
 
     def _keep_record(self) -> None:
         group, lease = self._group, self._lease
@@ -387,7 +398,7 @@ class Home:
 
     def _prepared(self) -> None:
         group = self._group
-        self._schedule.note_replaced()
+        self.note_replaced()
         source = group.store.find(group.saved.start_from)
         versions = () if source is None else source.versions or ()
         group.save(stages.note_prepared(group.saved, versions))
@@ -454,10 +465,9 @@ class Home:
         if waiting and (error := group.store.errors.get(TakeSnapshot)):
             for hold in waiting:
                 hold.end(error)
-        is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
         is_due = self._schedule.is_due(spec.settings) and (contents.pins_space or not contents.is_short_of_space)
         is_paused = any(each.pauses_snapshots for each in self._handovers)
-        if (is_due and not is_paused) or is_new_term or waiting:
+        if (is_due and not is_paused) or self.replaced.needs_snapshot or waiting:
             self._take_snapshot(waiting)
 
     def _take_snapshot(self, holds: list[SnapshotHold]) -> None:

@@ -16,14 +16,17 @@ from gary.core.replication.transfers import Transfers
 from gary.identity import NodeId
 
 STOPPED_FOR_IMPORT = "waiting while its data is moved into replicated storage"
+BEFORE_RESTORE = "the state before a restore"
+UNFINISHED_RESTORE = "the data of an unfinished restore"
 
 
 class Restore(HomeOperation):
-    """``kept``: the snapshot of the state before, if there was any."""
+    """``kept``: the snapshot of the state before, if there was any. ``kept_for`` describes it to users."""
 
-    def __init__(self, group: Participant) -> None:
+    def __init__(self, group: Participant, kept: Position | None = None, kept_for: str = BEFORE_RESTORE) -> None:
         super().__init__(began_at=group.now)
-        self.kept: Position | None = None
+        self.kept = kept
+        self._kept_for = kept_for
         self._group = group
 
     def _stop_and_replace(self) -> None:
@@ -41,7 +44,7 @@ class Restore(HomeOperation):
             self.end(error)
         else:
             self.phase, self.step = Phase.FINAL_SNAPSHOT, "keeping the present state as a snapshot"
-            group.take_snapshot(group.record.term, self.unless_over(keep), "the state before a restore")
+            group.take_snapshot(group.record.term, self.unless_over(keep), self._kept_for)
 
     @abstractmethod
     def _commit(self) -> None:
@@ -117,14 +120,36 @@ class SnapshotRestore(Restore):
 
 
 class RestoredImport(Restore):
-    """Imports the files of a backup, and calls ``replaced``. It commits by sending ``request``."""
+    """Imports the files of a backup, and calls ``replaced``. It commits by sending ``request``.
+
+    Before that, the caller must store a new ``kept``, and pass it to a later attempt. Otherwise that would take this
+    one's data for the state before. ``is_partial``: the live data already is that of an unfinished restore.
+    """
 
     phase = Phase.STOPPING
 
-    def __init__(self, group: Participant, request: ImportData, replaced: Callable[[], None]) -> None:
-        super().__init__(group)
+    def __init__(
+        self,
+        group: Participant,
+        request: ImportData,
+        replaced: Callable[[], None],
+        kept: Position | None,
+        *,
+        is_partial: bool,
+    ) -> None:
+        super().__init__(group, kept, UNFINISHED_RESTORE if is_partial else BEFORE_RESTORE)
         self._request = request
         self._replaced = replaced
+        self._stored = kept
+
+    @property
+    def unstored(self) -> Position | None:
+        """The snapshot that the caller has yet to store."""
+        return None if self.kept == self._stored else self.kept
+
+    def note_stored(self) -> None:
+        self._stored = self.kept
+        self._group.wake(self._group.now)
 
     def reason_to_stop(self) -> str:
         return STOPPED_FOR_IMPORT
@@ -143,6 +168,6 @@ class RestoredImport(Restore):
             group.save(stages.note_prepared(group.saved, versions=()))
             self.end()
 
-        if group.store.is_ready_for(ImportData):
+        if self.unstored is None and group.store.is_ready_for(ImportData):
             self.phase = Phase.COMMITTED
             group.store.change(self._request, imported)
