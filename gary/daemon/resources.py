@@ -31,6 +31,7 @@ from gary.runtime.base import (
     FreezingRuntime,
     LayeredRuntime,
     LogFileRuntime,
+    SuspendingRuntime,
     Volume,
     VolumeRuntime,
 )
@@ -88,6 +89,10 @@ class HostResources:
     @_handler
     async def freeze(self, request: FreezeContainer) -> bool:
         runtime = self._runtimes[request.runtime]
+        if request.only_suspension:
+            if not isinstance(runtime, SuspendingRuntime):
+                return True
+            return await runtime.set_suspended(request.container_id, is_suspended=request.is_frozen)
         if not isinstance(runtime, FreezingRuntime):
             return False
         return await runtime.set_frozen(request.container_id, is_frozen=request.is_frozen)

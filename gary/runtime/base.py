@@ -503,6 +503,17 @@ class FreezingRuntime(Protocol):
 
 
 @runtime_checkable
+class SuspendingRuntime(Protocol):
+    """Optional interface for a ``FreezingRuntime`` whose engine may thaw a container, as Docker does at a shutdown."""
+
+    async def set_suspended(self, container_id: str, *, is_suspended: bool) -> bool:
+        """Keep a frozen container from running after a thaw, or end that. Return whether it was possible. Idempotent.
+
+        Raises ``EngineUnavailable``.
+        """
+
+
+@runtime_checkable
 class CheckedRuntime(Protocol):
     """Optional interface for a runtime whose engine can fail while its host is up. Test for it with ``isinstance``."""
 

@@ -214,6 +214,13 @@ class DockerRuntime:
     async def set_frozen(self, container_id: str, *, is_frozen: bool) -> bool:
         return await self._lifecycle.set_frozen(container_id, is_frozen=is_frozen)
 
+    async def set_suspended(self, container_id: str, *, is_suspended: bool) -> bool:
+        from gary.runtime.suspension import set_suspended
+
+        if (detail := self._inventory.details.get(container_id)) is None:
+            return False
+        return await asyncio.to_thread(set_suspended, container_id, detail.pid, self._proc, is_suspended=is_suspended)
+
     async def stop(self, container_id: str, grace_s: float) -> None:
         await self._lifecycle.stop(container_id, grace_s)
 

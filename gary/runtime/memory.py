@@ -100,7 +100,9 @@ class MemoryEngine:
     ) -> None:
         self.start_error = ""
         """While this is set, no container starts or stops, and all health checks fail."""
-        self.can_freeze = True
+        self.can_freeze = self.can_suspend = True
+        self.suspended: set[str] = set()
+        """The containers that would not run if the engine thawed them."""
         self._host = host
         self._capacity = capacity
         self._records: dict[str, _Record] = {}
@@ -231,6 +233,11 @@ class MemoryEngine:
         self.set_paused(container_id, is_paused=is_frozen)
         return True
 
+    def set_suspended(self, container_id: str, *, is_suspended: bool) -> bool:
+        if self.can_suspend:
+            (self.suspended.add if is_suspended else self.suspended.discard)(container_id)
+        return self.can_suspend
+
     def living(self, now: float) -> Collection[str]:
         """Return the ids of the running containers, even during an engine outage."""
         return [c.id for c in self._all(now) if c.state is ContainerState.RUNNING]
@@ -270,7 +277,8 @@ class MemoryEngine:
             labels = present.container.labels
             if not request.labels.owns(labels):
                 raise NameTaken(request.name)
-            if request.labels.satisfied_by(labels):
+            # A container cannot start in the network of one that has been removed.
+            if request.labels.satisfied_by(labels) and present.service.network_mode == request.service.network_mode:
                 return present
             del self._records[present.container.id]
         service = request.service
@@ -329,6 +337,7 @@ class MemoryEngine:
             del self._records[record.container.id]
             raise
         record.health = None
+        self.suspended.discard(record.container.id)
         record.behaviour = self._behaviours.get(record.service.image, record.behaviour)
         record.begins = len(record.written)
         record.container = replace(

@@ -60,6 +60,8 @@ class FenceWorkers:
         yield FREEZE_S + host.late_s / 2
         if host.engine.is_down or host.engine_hangs:
             raise ContentFailed("the engine is down")
+        if getattr(request, "only_suspension", False):  # Releases before 0.18 have no such field.
+            return host.engine.set_suspended(request.container_id, is_suspended=request.is_frozen)
         return host.engine.set_frozen(request.container_id, self._clock.now, is_frozen=request.is_frozen)
 
     def _apply(self, host: Host, request: FenceRequest) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import time
 from dataclasses import replace
 
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.engine
 
 def test_a_database_is_frozen_while_its_lease_has_expired_and_then_resumes(hosts: Cluster) -> None:
     with bank(hosts, SQLITE) as app:
-        app.deploy({SQLITE: [f"data:{SQLITE.directory}"]}, FAILOVER)
+        app.deploy({SQLITE: [f"data:{SQLITE.directory}", "/tmp:/shared"]}, FAILOVER)
         with app.under_load():
             home = protected_home(app)
             app.wait_for_commits()
@@ -31,9 +32,14 @@ def test_a_database_is_frozen_while_its_lease_has_expired_and_then_resumes(hosts
             def process() -> list[str]:
                 return home.docker("inspect", "--format", "{{.State.Status}} {{.State.Pid}}", container.id).split()
 
+            def is_suspended() -> bool:
+                pending = (home.engine.proc / pid / "status").read_text().partition("ShdPnd:")[2].split()[0]
+                return bool(int(pending, 16) >> (signal.SIGSTOP - 1) & 1)
+
             _, pid = process()
             with gap(*app.servers):
                 hosts.eventually(lambda: process() == ["paused", pid], LEASE_S + TIMEOUT_S, "the container is frozen")
+                hosts.eventually(is_suspended, TIMEOUT_S, "a thaw by Docker would not let it write to /shared")
             returned_at = time.monotonic()
             app.wait_for_commits()
             print(f"the first commit came {time.monotonic() - returned_at:.1f} s after the network", flush=True)

@@ -62,8 +62,12 @@ class ChangeFences(IoRequest[tuple[str, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class FreezeContainer(IoRequest[bool]):
-    """Request to freeze or thaw a container. The answer is False if its runtime cannot do that."""
+    """Request to freeze or thaw a container. The answer is False if its runtime cannot do that.
+
+    ``only_suspension``: instead, begin or end the suspension of a frozen container (see ``SuspendingRuntime``).
+    """
 
     runtime: str
     container_id: str
     is_frozen: bool
+    only_suspension: bool = False

@@ -3,6 +3,9 @@
 The fence drops only traffic, and a container has other ways to write: shared mounts, Unix sockets and devices. So every
 container is frozen when its lease expires, and thawed with the next one. If its runtime cannot do that, it is stopped.
 
+Docker thaws a container when it shuts down. So one that may write outside its replicated data is also suspended, which
+outlasts a thaw. If that is impossible, it is killed.
+
 Nothing is stored. A container that is already paused when it is first seen counts as frozen by this node, unless the
 promise says that an operator has paused it. That happens after the agent restarts, after the node rejoins the
 deployment, and after a listing of the engine has left the container out.
@@ -36,12 +39,14 @@ class _Run:
     """A run of a container that has been without a lease.
 
     - ``is_frozen``: this node may have frozen it. ``is_refused``: the runtime has refused the last change.
+    - ``is_suspended``: None if that is unknown, because an earlier agent may have done it.
     - ``health``: what it was before checks failed, which counts instead until ``excused_until``.
     """
 
     started_at_s: float
     writes_outside: bool
     is_frozen: bool = False
+    is_suspended: bool | None = None
     is_pending: bool = False
     is_refused: bool = False
     retry_at: float = -math.inf
@@ -109,7 +114,12 @@ class Freezer:
         may_run = lease is LeaseState.HELD or (self._is_exiting and not run.writes_outside)
         if now < run.changed_at + STALE_S:
             wake_up.by(run.changed_at + STALE_S)
-        if may_run and not run.is_frozen:
+        if (is_suspended := self._due_suspension(run, container, lease)) is not None:
+            if now < run.retry_at:
+                wake_up.by(run.retry_at)
+            else:
+                self._suspend(run, container, is_suspended=is_suspended)
+        elif may_run and not run.is_frozen:
             run.is_refused = False
             if now >= max(run.changed_at + STALE_S, run.excused_until):
                 del self._runs[container.id]
@@ -118,6 +128,31 @@ class Freezer:
                 wake_up.by(run.retry_at)
             elif not run.is_refused:
                 self._ask(run, container, is_frozen=not may_run)
+
+    def _due_suspension(self, run: _Run, container: Container, lease: LeaseState) -> bool | None:
+        """Return whether ``container`` must be suspended now, or must no longer be; None if no change is due."""
+        if not run.writes_outside or run.is_refused:
+            return None
+        if lease is LeaseState.HELD:
+            return None if run.is_suspended is False else False
+        is_exposed = lease is LeaseState.EXPIRED and self.corrected(container).is_paused and not run.is_suspended
+        return is_exposed or None
+
+    def _suspend(self, run: _Run, container: Container, *, is_suspended: bool) -> None:
+        here = self._node
+
+        def answered(is_done: bool) -> None:
+            run.is_pending, run.is_suspended, run.is_refused = False, is_suspended, is_suspended and not is_done
+            here.evaluate(self._id)
+
+        def failed(_: str) -> None:
+            run.is_pending, run.retry_at = False, here.clock.now + RETRY_S
+            here.evaluate(self._id)
+
+        run.is_pending, run.is_suspended = True, None
+        runtime = here.engines.runtime_of(container.id)
+        assert runtime is not None
+        here.questions.ask(FreezeContainer(runtime, container.id, is_suspended, only_suspension=True), answered, failed)
 
     def _ask(self, run: _Run, container: Container, *, is_frozen: bool) -> None:
         here = self._node
@@ -183,7 +218,10 @@ class Freezer:
         # An orderly stop thaws a container, also one that an operator had paused before its lease expired.
         if run is None or not (run.is_frozen or container.is_paused) or not run.writes_outside:
             return False
-        return self._leases.get(slot) is LeaseState.LOST or state.is_replicated_from_elsewhere(self._node.node, slot)
+        is_deposed = self._leases.get(slot) is LeaseState.LOST or state.is_replicated_from_elsewhere(
+            self._node.node, slot
+        )
+        return is_deposed or bool(run.is_suspended)
 
     # Exiting
 
