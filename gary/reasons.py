@@ -48,7 +48,7 @@ class ReasonCode(StrEnum):
     SCHEDULED = "scheduled"
     """The node is ready to run the job on its schedule, or is running it."""
     STOPPED = "stopped"
-    """The service was stopped, and the container is gone."""
+    """The service was stopped, and the container has exited."""
     STOPPED_BY_HAND = "stopped_by_hand"
     EXITED = "exited"
     """The container exited, and that counts as a failure."""

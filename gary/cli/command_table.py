@@ -18,7 +18,7 @@ GROUPS = {
         "status": "Show an application's replicas and their problems.",
         "logs": "Show the logs of containers on all nodes.",
         "exec": "Run a command in a running container.",
-        "restart": "Recreate containers, one replica at a time.",
+        "restart": "Restart containers, one replica at a time.",
         "scale": "Set the number of replicas of services.",
         "stop": "Stop services, and keep their volumes and replica counts.",
         "start": "Start stopped services.",

@@ -42,7 +42,7 @@ _HINT_GROUPS = {
     ("stop", "kill", "pause"): "use 'gary stop APP/SERVICE' to stop a service; named volumes are kept",
     ("start", "unpause"): "use 'gary start APP/SERVICE' to start a stopped service",
     ("scale",): "use 'gary scale APP SERVICE=N' to run N replicas",
-    ("restart",): "use 'gary restart APP/SERVICE' to replace a service's containers one at a time",
+    ("restart",): "use 'gary restart APP/SERVICE' to restart a service's containers one at a time",
     ("run",): "use 'gary run APP/SERVICE -- COMMAND' to run a command once in a new container",
     ("exec",): "use 'gary exec APP/SERVICE -- COMMAND' to run a command in a running container",
     ("attach",): "use 'gary logs APP/SERVICE -f' for the output, or 'gary exec -it APP/SERVICE -- sh' for a shell",

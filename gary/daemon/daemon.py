@@ -86,6 +86,7 @@ from gary.runtime.base import (
     CheckedRuntime,
     Container,
     ContainerRuntime,
+    KeepingRuntime,
     LogChunk,
     NetworkRuntime,
     TimedLogRuntime,
@@ -598,7 +599,7 @@ class Daemon:
         if container is not None:
             engine.listings.record(container.id, container)
         self._enqueue(lambda agent, now: agent.operated(effect.operation, container, reason, now))
-        if container is not None:
+        if container is not None and not isinstance(effect, StopContainer):
             await engine.note_start()
 
     async def _change_container(self, effect: CreateContainer | StartContainer | StopContainer) -> Container | None:
@@ -619,10 +620,14 @@ class Daemon:
                     with if_overdue(SLOW_START_S, self._report_slow_start):
                         return await runtime.start(self._sockets.mounted(redirected))
             case StopContainer(container_id=container_id, grace_s=grace_s):
-                await runtime.stop(container_id, grace_s)
-                engine.listings.record(container_id, None)
+                kept = None
+                if effect.keeps and isinstance(runtime, KeepingRuntime):
+                    kept = await runtime.halt(container_id, grace_s)
+                else:
+                    await runtime.stop(container_id, grace_s)
+                engine.listings.record(container_id, kept)
                 self._io.resources.memory.check()
-                return None
+                return kept
 
     async def _read_logs(self, effect: ReadLogs) -> None:
         agent = self._agent

@@ -32,6 +32,7 @@ from gary.runtime.base import (
     ContainerState,
     FreezingRuntime,
     Health,
+    KeepingRuntime,
     Labels,
     LogChunk,
     LogWindow,
@@ -494,6 +495,27 @@ class PauseContract:
             await bench.set_paused(before, False)
         assert paused == replace(before, is_paused=True)
         assert list(await bench.open().containers(bench.node)) == [before]
+
+
+class KeepingContract:
+    """Contract tests for a ``KeepingRuntime``."""
+
+    async def test_a_halted_container_stays_and_starts_again(self, bench: Bench) -> None:
+        runtime = bench.open()
+        started = await runtime.start(bench.request())
+        assert isinstance(runtime, KeepingRuntime)
+        for grace_s in (1.0, 0.0):
+            halted = await runtime.halt(started.id, grace_s)
+            (listed,) = await bench.open().containers(bench.node)
+            assert halted is not None
+            for each in (halted, listed):
+                assert (each.id, each.started_at_s) == (started.id, started.started_at_s)
+                assert each.state is ContainerState.EXITED
+        again = await runtime.start(bench.request())
+        assert (again.id, again.state) == (started.id, ContainerState.RUNNING)
+        await asyncio.gather(runtime.halt(started.id, 0), runtime.stop(started.id, 0))
+        assert not await runtime.containers(bench.node)
+        assert await runtime.halt(started.id, 0) is None
 
 
 class FreezingContract:

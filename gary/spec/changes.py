@@ -116,7 +116,7 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
     if old is None:
         return Change(name, Action.ADD, _summary(new))
     if is_restart(old, new):
-        return Change(name, Action.REPLACE, "restart")
+        return Change(name, Action.UPDATE if fingerprint(old) == fingerprint(new) else Action.REPLACE, "restart")
     if is_stopped(old) != is_stopped(new):
         rest = _change(name, as_started(old), as_started(new)).detail
         return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))

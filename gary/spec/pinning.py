@@ -92,9 +92,11 @@ def without_pins_and_restarts(service: Service) -> Service:
 
     Services that depend on it with ``restart: true`` refer to it by the fingerprint of this form.
     """
-    labels = tuple(label for label in service.labels if label[0] != LABEL)
+    labels, of_service = (
+        tuple(label for label in each if label[0] != LABEL) for each in (service.labels, service.service_labels)
+    )
     followed = tuple(_without_editions(service.replaced_with))
-    return replace(service, labels=labels, pin=None, edition="", replaced_with=followed)
+    return replace(service, labels=labels, service_labels=of_service, pin=None, edition="", replaced_with=followed)
 
 
 def _without_editions(replaced_with: Sequence[str]) -> list[str]:

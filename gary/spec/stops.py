@@ -11,6 +11,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from gary.spec import restarts
 from gary.spec.model import Mode, Service, Spec, SpecError
 
 LABEL: Final = "gary.stopped"
@@ -74,8 +75,9 @@ def as_unless_stopped(service: Service) -> Service:
 
 
 def shown_labels(service: Service) -> tuple[tuple[str, str], ...]:
-    """Return the service labels without those about stops by hand."""
-    return tuple(label for label in service.service_labels if label[0] not in (_UNLESS_STOPPED, _STARTED))
+    """Return the service labels without those about restarts and stops by hand."""
+    hidden = (_UNLESS_STOPPED, _STARTED, restarts.LABEL)
+    return tuple(label for label in service.service_labels if label[0] not in hidden)
 
 
 def _with_label(service: Service, name: str, value: str) -> Service:

@@ -17,7 +17,7 @@ from tests.simulations.test_jobs import cluster_with, runs, shop
 SHOP = {"app": "shop"}
 
 
-def _restart(cluster: Cluster, **more: str) -> Any:
+def _restart(cluster: Cluster, **more: object) -> Any:
     answer = cluster.answer(cluster.hosts[-1], "restart", SHOP | more)
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 60.0, 0.5)
     cluster.run(5.0)
@@ -28,11 +28,13 @@ def _warnings(cluster: Cluster, spec: Spec) -> Any:
     return cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), "dry_run": True})["warnings"]
 
 
-def test_a_restart_replaces_replicas_one_by_one_and_redeploying_then_changes_nothing() -> None:
+def test_recreating_replaces_replicas_one_by_one_and_redeploying_then_changes_nothing() -> None:
     cluster = settled(cluster_of(4, 1), app(3))
     for _ in range(2):
         before = cluster.started()
-        assert _restart(cluster)["changes"] == [{"service": "web", "action": "replace", "detail": "restart"}]
+        assert _restart(cluster, recreate=True)["changes"] == [
+            {"service": "web", "action": "replace", "detail": "restart"}
+        ]
         after = cluster.started()
         first, second, third = sorted(after.values())
         assert not before.keys() & after.keys()
@@ -49,19 +51,19 @@ def test_a_restart_stops_at_the_first_replica_that_fails_to_start() -> None:
         host.engine.behave("img", Behaviour(ends_after_s=0.1, exit_code=1))
     cluster.answer(cluster.hosts[0], "restart", SHOP)
     cluster.run(30.0)
-    assert len(before.keys() & cluster.started().keys()) == 2
+    assert len(before.items() & cluster.started().items()) == 2
 
 
 @pytest.mark.long
 def test_a_finished_job_is_restarted_only_when_it_is_named() -> None:
     cluster = settled(cluster_with(0), shop())
     cluster.run(5.0)
-    before = [container.id for _, container in runs(cluster)]
+    before = [container.started_at_s for _, container in runs(cluster)]
     _restart(cluster)
-    assert [container.id for _, container in runs(cluster)] == before
+    assert [container.started_at_s for _, container in runs(cluster)] == before
     others = cluster.started()
     _restart(cluster, service="job")
-    assert {container.id for _, container in runs(cluster)} - set(before)
+    assert {container.started_at_s for _, container in runs(cluster)} - set(before)
     assert cluster.started() == others
     assert "available services: job, web" in str(
         cluster.command(cluster.hosts[0], "restart", SHOP | {"service": "x"}).error

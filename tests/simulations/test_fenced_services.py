@@ -175,6 +175,36 @@ def test_a_container_that_could_write_past_the_fence_stays_frozen_without_its_ag
     world.assert_resumes(3.0)
 
 
+@pytest.mark.parametrize("is_by_operator", [False, True])
+def test_such_a_container_is_suspended_until_the_next_lease_because_its_engine_could_thaw_it(
+    is_by_operator: bool,
+) -> None:
+    world = World(**SHARED)
+    world.home.engine.set_paused(world.first.id, is_paused=is_by_operator)
+    world.black_out()
+    assert world.home.engine.suspended == {world.first.id}
+    world.cluster.heal()
+    world.cluster.run(10.0)
+    assert (world.home.engine.suspended, world.container.is_paused, world.stops) == (set(), is_by_operator, [])
+
+
+def test_a_new_agent_ends_the_suspension_of_a_container_that_an_operator_has_thawed() -> None:
+    world = World(**SHARED)
+    world.black_out()
+    world.cluster.kill(world.home, with_host=False)
+    world.home.engine.set_paused(world.first.id, is_paused=False)
+    world.cluster.start(world.home)
+    world.assert_resumes(5.0)
+    assert world.home.engine.suspended == set()
+
+
+def test_such_a_container_is_killed_if_it_cannot_be_suspended() -> None:
+    world = World(**SHARED)
+    world.home.engine.can_suspend = False
+    world.black_out()
+    assert (world.present, [stop.grace_s for stop in world.stops]) == ((), [0.0])
+
+
 def test_a_container_is_stopped_if_its_runtime_cannot_freeze_it() -> None:
     world = World()
     world.home.engine.can_freeze = False
@@ -246,7 +276,7 @@ def test_a_frozen_container_stops_in_order_when_it_is_told_to(end: Callable[[Wor
     world = World()
     world.black_out()
     end(world)
-    assert world.cluster.run_until(lambda: not world.present, 40.0)
+    assert world.cluster.run_until(lambda: not world.home.engine.living(world.cluster.clock.now), 40.0)
     assert [stop.grace_s for stop in world.stops] == [10.0]
 
 
@@ -268,7 +298,9 @@ def test_an_update_waits_for_the_lease() -> None:
     world.cluster.run(20.0)
     assert world.stops == []
     world.cluster.heal()
-    assert world.cluster.run_until(lambda: world.is_target() and world.container.id != world.first.id, 30.0)
+    assert world.cluster.run_until(
+        lambda: world.is_target() and world.container.started_at_s > world.first.started_at_s, 30.0
+    )
 
 
 def test_agents_that_take_longer_than_the_lease_to_restart_keep_the_container() -> None:

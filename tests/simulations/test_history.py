@@ -44,7 +44,7 @@ class Shop:
 
     def versions(self):
         now = self.cluster.clock.now
-        requests = (host.data.requests[c.id] for host in self.cluster.live() for c in host.engine.present(now))
+        requests = (host.data.requests[id] for host in self.cluster.live() for id in host.engine.living(now))
         return [int(request.service.image.rpartition(":")[2]) for request in requests]
 
     @property

@@ -71,6 +71,7 @@ def stop_and_start(cluster: Cluster) -> None:
     ask(cluster, "stop", services=["db"])
     assert cluster.run_until(lambda: not running(cluster), 30.0)
     cluster.run(5.0)
+    ask(cluster, "restart", service="db", recreate=True)  # Otherwise the container would stay.
     ask(cluster, "start", services=["db"])
 
 
@@ -97,7 +98,7 @@ def test_a_slot_keeps_its_hostname_wherever_its_data_goes(stated: str) -> None:
         cluster.start(home)
 
     steps: dict[str, Callable[[], object]] = {
-        "restart": lambda: ask(cluster, "restart", service="db"),
+        "restart": lambda: ask(cluster, "restart", service="db", recreate=True),
         "move": lambda: ask(cluster, "move", slot="db/1"),
         "replicate": lambda: deploy(cluster, shop(REPLICATED)),
         "failover": fail_over,
@@ -134,7 +135,7 @@ def test_a_stated_hostname_is_not_part_of_the_stored_spec() -> None:
 def test_every_kind_of_data_keeps_the_hostname_but_a_stateless_slot_does_not(db: Service) -> None:
     cluster = settled(cluster_of(1, 1, has_private_networks=True), shop(db))
     name, stateless = only(cluster)[1], only(cluster, "web")[1]
-    assert after(cluster, lambda: ask(cluster, "restart")) == name
+    assert after(cluster, lambda: ask(cluster, "restart", recreate=True)) == name
     assert only(cluster, "web")[1] != stateless
 
 
@@ -172,7 +173,7 @@ def test_a_slot_of_an_older_version_keeps_its_hostname_without_a_restart(is_home
     home.release = ""
     cluster.start(home)
     assert cluster.run_until(lambda: is_whole(cluster, only(cluster)[0]), 60.0, 0.5)
-    assert after(cluster, lambda: ask(cluster, "restart", service="db")) == name
+    assert after(cluster, lambda: ask(cluster, "restart", service="db", recreate=True)) == name
     assert world.safely.violations == []
 
 

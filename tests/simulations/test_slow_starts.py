@@ -205,7 +205,7 @@ def test_an_operator_can_end_a_slow_start(command: str) -> None:
     )
     shop.cluster.answer(host, command, arguments)
     shop.cluster.run(15.0)
-    assert [container.id != before.id for _, container in shop.db()] == [True] * (command != "stop")
+    assert [container.started_at_s > before.started_at_s for _, container in shop.db()] == [True] * (command != "stop")
 
 
 def test_a_backup_that_was_missed_during_a_power_cut_waits_for_the_recovery() -> None:

@@ -32,7 +32,7 @@ def stop(
     ] = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Stop services and remove their containers. Volumes and replica counts are kept.
+    """Stop services. Their containers, volumes and replica counts are kept.
 
     The services stop in reverse depends_on order, and stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
     The name that 'gary run --detach' has printed stops that container.

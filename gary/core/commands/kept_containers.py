@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 
 from gary import operations as ops
@@ -12,8 +11,7 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, service_of
-
-KEPT_SINCE = (0, 18)
+from gary.spec.restarts import keeps_containers
 
 
 def check_containers_are_kept(here: CommandedNode, command: Command, state: State, names: Collection[str]) -> None:
@@ -35,5 +33,4 @@ def check_containers_are_kept(here: CommandedNode, command: Command, state: Stat
 
 def _is_older(here: CommandedNode, node: NodeId) -> bool:
     profile = here.cluster.profile(node)
-    found = None if profile is None else re.match(r"([0-9]{1,9})\.([0-9]{1,9})\b", profile.version)
-    return found is not None and (int(found[1]), int(found[2])) < KEPT_SINCE
+    return profile is not None and not keeps_containers(profile.version)

@@ -20,7 +20,7 @@ from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.peers import read_items
 from gary.core.commands.preconditions import engine_trouble, wait_for_first_listing
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
 from gary.core.messaging.stream_batches import BATCHES, Packer
@@ -43,7 +43,7 @@ async def logs(here: CommandedNode, command: Command, deployment: Deployment) ->
     if command["previous"]:
         return await previous_logs.of_all(here, command, deployment)
     selection = resolved_selection(here, command, deployment)
-    kept = (promise for promises in deployment.state.active_promises.values() for promise in promises)
+    kept = (each for each in deployment.state.promises if each.state is not PromiseState.WITHDRAWN or each.old_run)
     if is_one_off_name(selection.service) and selection.service not in deployment.state.services:
         await nodes_with(here, deployment, selection.service)
     elif not any(promise.node in here.cluster.alive and selection.includes(promise.slot) for promise in kept):

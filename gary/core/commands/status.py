@@ -134,7 +134,8 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
     address = here.swim.address.rpartition(":")[0]
     present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
-    containers = [container for container in present if not is_one_off(container.labels.slot)]
+    is_at_rest = deployment.slot_supervisor.kept.is_at_rest
+    containers = [each for each in present if not is_one_off(each.labels.slot) and not is_at_rest(each)]
     report = status_json.report(
         state,
         view,

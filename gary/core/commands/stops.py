@@ -7,6 +7,7 @@ from dataclasses import replace
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployments import change
+from gary.core.commands.kept_containers import check_containers_are_kept
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application
@@ -29,6 +30,7 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
         message = f"no such service {min(unknown)!r:.80} in {state.name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
     assert state.spec is not None
+    check_containers_are_kept(here, command, state, names)
     by_hand = {service_of(each.slot) for each in state.promises if each.reason_code is ReasonCode.STOPPED_BY_HAND}
     try:
         is_stop = command.operation is ops.STOP

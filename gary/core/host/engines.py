@@ -179,13 +179,15 @@ class Engines:
         effect = CreateContainer if only_creates else StartContainer
         self._emit([effect(number, runtime, request)])
 
-    def stop_container(self, deployment: DeploymentId, slot: Slot, container: Container, grace_s: float) -> None:
-        """Stop and remove ``container``. Does nothing if no runtime has it any more."""
+    def stop_container(
+        self, deployment: DeploymentId, slot: Slot, container: Container, grace_s: float, *, keeps: bool = False
+    ) -> None:
+        """Stop ``container``, and remove it unless ``keeps``. Does nothing if no runtime has it any more."""
         runtime = self.runtime_of(container.id)
         if runtime is not None:
             number = self._next_number()
             self._operations[number] = PendingOperation(deployment, slot, runtime, container.id)
-            self._emit([StopContainer(number, runtime, container.id, grace_s)])
+            self._emit([StopContainer(number, runtime, container.id, grace_s, keeps)])
 
     def starting(self, deployment: DeploymentId) -> list[Slot]:
         """Return the deployment's slots whose containers an engine is starting."""

@@ -62,12 +62,13 @@ class StartContainer:
 
 @dataclass(frozen=True, slots=True)
 class StopContainer:
-    """Effect that stops and removes a container, then calls ``Agent.operated``."""
+    """Effect that stops a container, removes it unless ``keeps``, and then calls ``Agent.operated``."""
 
     operation: int
     runtime: str
     container_id: str
     grace_s: float
+    keeps: bool = False
 
 
 @dataclass(frozen=True, slots=True)

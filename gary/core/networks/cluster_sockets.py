@@ -136,8 +136,9 @@ class ClusterSockets:
 
 
 def _proxies(state: State, node: NodeId) -> Iterator[Service]:
-    """Yield each version of a service with a cluster socket that ``node`` runs, is stopping or is about to start."""
-    for promise in state.promises_of(node):
+    """Yield each version of a service with a cluster socket that ``node`` runs, keeps or is about to start."""
+    kept = (each for each in state.promises if each.old_run and each.node == node)
+    for promise in dict.fromkeys((*state.promises_of(node), *kept)):
         versions = (
             state.promised(promise),
             state.service(promise.slot),

@@ -110,6 +110,6 @@ def of_disks(node: NodeId, name: str, disks: Sequence[DiskSpace]) -> Iterator[Al
             left, command = f"{disk.free_files} of {disk.total_files} inodes", "df -i"
         else:
             continue
-        detail = f"{disk.path} has {left} free. Make room, but do not prune volumes: stopped services need theirs."
+        detail = f"{disk.path} has {left} free. Make room, but do not prune volumes: they may have your data."
         title, action = f"a disk of {name} is nearly full", f"Run on {name}: {command}"
         yield Alert(Subject(Kind.DISK, "", node), title, detail, action, is_local=True)

@@ -24,6 +24,7 @@ from gary.runtime.testing import (
     ExecutionContract,
     FreezingContract,
     ImageContract,
+    KeepingContract,
     PauseContract,
     ProgramContract,
     RuntimeContract,
@@ -46,7 +47,7 @@ class Clock:
         return self.now
 
 
-class TestMemory(RuntimeContract, ProgramContract, ImageContract, PauseContract, FreezingContract):
+class TestMemory(RuntimeContract, ProgramContract, ImageContract, PauseContract, FreezingContract, KeepingContract):
     @pytest.fixture
     async def bench(self) -> AsyncIterator[Bench]:
         engine, clock = MemoryEngine(), Clock()
@@ -72,7 +73,7 @@ server.accept()
 """
 
 
-class TestProcess(RuntimeContract, ExecutionContract, UsageContract):
+class TestProcess(RuntimeContract, ExecutionContract, UsageContract, KeepingContract):
     @pytest.fixture
     async def bench(self, tmp_path: Path) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
@@ -109,6 +110,7 @@ class TestDocker(
     ImageContract,
     VolumeContract,
     FreezingContract,
+    KeepingContract,
     PauseContract,
     TimedLogContract,
     UsageContract,

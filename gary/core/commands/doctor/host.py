@@ -18,7 +18,7 @@ FREE_FILES_LOW = 10_000
 FREE_FILES_MIN = 1_000
 LOG_BYTES_LARGE = 500 * 1024**2
 """The size of one service's unrotated logs on a host from which they are reported."""
-_MAKE_ROOM = "free up disk space, but do not prune volumes: Docker counts the volumes of stopped services as unused"
+_MAKE_ROOM = "free up disk space, but do not prune volumes: Docker counts data without a container as unused"
 
 _LACKING = {
     Feature.FILES: (

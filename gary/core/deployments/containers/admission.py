@@ -107,6 +107,8 @@ class SlotAdmission:
             state=PromiseState.STARTING,
             once_healthy=once_healthy,
             has_anonymous_data=own is not None and own.is_stopped and own.has_anonymous_data,
+            old_run="" if own is None else own.old_run,
+            wiring="" if own is None else own.wiring,
             instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
         )
         if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
@@ -154,7 +156,7 @@ class SlotAdmission:
                 continue
             if state.is_replicated_from_elsewhere(self._node.node, slot):
                 continue
-            fits = any(
+            fits = not (own and own.old_run) and any(
                 c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)
                 for c in present
             )

@@ -54,11 +54,11 @@ class ContainerOperations:
                 self.without_data.discard(slot)
                 request = self.request(state, slot, service, promise.generation)
                 self._node.supply.launch(runtime, self.as_oom_victim(request) if slot in self.newcomers else request)
-            case Stop(container, has_grace):
+            case Stop(container, has_grace, keeps):
                 self.busy.add(container.labels.slot)
                 self.mark_stopped(container)
                 grace_s = stop_grace_period_s(state, container) if has_grace else 0.0
-                self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s)
+                self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s, keeps=keeps)
 
     def create(self, state: State, start: Start, *, is_first: bool) -> None:
         """Create a slot's container without starting it. ``is_first``: its home node must be recorded before that."""

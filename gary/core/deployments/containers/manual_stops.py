@@ -1,7 +1,8 @@
 """Leave a container stopped after ``docker stop``, if it has data or ``restart: unless-stopped``.
 
-A backup tool may be copying its data. The stop lasts until the container runs again, ``gary start`` names its service,
-or the service gets new containers. As under Docker, a reboot ends it too, unless the restart policy says otherwise.
+A backup tool may be copying its data. The stop lasts until the container runs again, ``gary start`` or
+``gary restart`` names its service, or the service gets new containers. As under Docker, a reboot ends it too, unless
+the restart policy says otherwise.
 
 The engine soon forgets who has stopped a container, so a restarted agent learns it from the promise's reason.
 """
@@ -24,7 +25,8 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import DeploymentId, Generation, Slot, service_of
 from gary.reasons import STOPPED_BY_HAND, ReasonCode
 from gary.runtime.base import Container, ContainerState
-from gary.spec import RestartCondition, Service
+from gary.spec import RestartCondition, Service, fingerprint
+from gary.spec.restarts import is_restarted_since
 from gary.spec.stops import is_unless_stopped, start_clock
 
 RESTART_S = 3.0
@@ -35,10 +37,10 @@ KILL_S = 5.0
 
 @dataclass(slots=True)
 class _Stop:
-    """``fingerprint``: the one that ``generation`` wants. ``run``: the stopped ``run_id``, once it has been seen."""
+    """``service``: as ``generation`` defines it. ``run``: the stopped ``run_id``, once it has been seen."""
 
     generation: Generation
-    fingerprint: str | None
+    service: Service | None
     reported_at: float
     run: str = ""
 
@@ -81,12 +83,13 @@ class ManualStops:
                 del self._stops[slot]
                 return False
             self._operations.mark_stopped(container)
-        if self._must_start(state, promise, service, stop):
+        if self._must_start(promise, service, stop):
             del self._stops[slot]
         return True
 
     def _begin(self, state: State, slot: Slot, generation: Generation, reported_at: float) -> None:
-        self._stops[slot] = _Stop(generation, state.fingerprints.get((generation, service_of(slot))), reported_at)
+        spec = state.specs.get(generation)
+        self._stops[slot] = _Stop(generation, spec.service(service_of(slot)) if spec else None, reported_at)
 
     def _inherit(self, state: State, promise: Promise, service: Service, container: Container | None) -> None:
         """Read what the previous agent knew. The engine reports a stop by that agent like any other."""
@@ -105,12 +108,13 @@ class ManualStops:
             self._operations.mark_stopped(container)
         return self._operations.was_stopped(container)
 
-    def _must_start(self, state: State, promise: Promise, service: Service, stop: _Stop) -> bool:
-        assert state.effective is not None
+    def _must_start(self, promise: Promise, service: Service, stop: _Stop) -> bool:
         starts_at_boot = service.restart.condition is not RestartCondition.NONE and not is_unless_stopped(service)
         return (
             (starts_at_boot and promise.boot_epoch < self._node.advertising.host_epoch)
-            or stop.fingerprint != state.fingerprints.get((state.effective, service.name))
+            or stop.service is None
+            or fingerprint(stop.service) != fingerprint(service)
+            or is_restarted_since(stop.service, service)
             or stop.generation.clock <= start_clock(service)
         )
 

@@ -30,8 +30,11 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
+    """``keeps``: the container is not removed."""
+
     container: Container
     has_grace: bool = True
+    keeps: bool = False
 
 
 Operation = Start | Stop

@@ -4,7 +4,7 @@
 their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
 ``outages`` handles agent restarts and engine downtime, and ``freezing`` the times without a lease.
 ``scheduled_slots`` runs the jobs that have a schedule, and ``manual_stops`` respects ``docker stop``.
-``admission`` accepts new slots.
+``admission`` accepts new slots, and ``kept_containers`` keeps containers through a restart or a stop.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from gary.core.deployments.containers.dependency_outages import DependencyOutage
 from gary.core.deployments.containers.final_exits import record_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.hostnames import follow_hostname
+from gary.core.deployments.containers.kept_containers import KeptContainers
 from gary.core.deployments.containers.manual_stops import ManualStops, without_false_success
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
@@ -57,7 +58,7 @@ from gary.core.deployments.data.home_nodes import (
 )
 from gary.core.deployments.data.home_records import give_way, record_home
 from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, group_with
-from gary.core.deployments.data.restores import waiting_slots, while_restoring
+from gary.core.deployments.data.restores import RESTORING, waiting_slots, while_restoring
 from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
@@ -73,7 +74,7 @@ from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.networks.routing import valid_ports
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
     is_apart_from_its_address,
@@ -136,14 +137,16 @@ class SlotSupervisor:
         self.admission = SlotAdmission(id, here, renumbering, self._operations, self.containers, self.restart_states)
         self.newcomers, self.starting_first = self._operations.newcomers, self._updater.starting_first
         self.freezer = Freezer(id, here)
+        self.kept = KeptContainers(id, here)
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)
         self.take_over: TakeOverSteps | None = None
         """The steps of a take-over from Docker Compose, while this node performs one."""
 
     def containers(self) -> Containers:
-        """Return this deployment's containers on this node, by slot. One-off containers are left out."""
-        listed = map(self.freezer.corrected, self._node.engines.containers(self._id))
+        """Return this deployment's containers on this node, by slot, except one-off and stopped ones."""
+        corrected = map(self.freezer.corrected, self._node.engines.containers(self._id))
+        listed = self.kept.as_supervised(self._replication.state, corrected)
         return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self._schedules.is_removed(c))
 
     @property
@@ -173,6 +176,18 @@ class SlotSupervisor:
         replicated = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in stopped.items()}
         return {**self.stopped_for_now, **replicated, **waiting_slots(state, node), **paused_slots(state, node)}
 
+    def _displaced(self, state: State) -> set[Slot]:
+        """Return the paused slots whose data may change place. A backup, a lease and a shutdown leave it alone."""
+        replicator, node = self._node.replicator, self._node.node
+        stopped = () if self._node.advertising.is_shutting_down else replicator.reasons_to_stop(self._id)
+        leases = replicator.leases(self._id) if stopped else {}
+        return {
+            *(slot for slot in stopped if leases.get(slot) is not LeaseState.EXPIRED),
+            *(slot for slot, reason in self.stopped_for_now.items() if reason == RESTORING),
+            *waiting_slots(state, node),
+            *paused_slots(state, node),
+        }
+
     def paused(self, state: State) -> dict[Slot, str]:
         """Return this node's slots whose containers must be stopped for now, each with the reason.
 
@@ -187,11 +202,14 @@ class SlotSupervisor:
             if p.slot in reasons and not _stays_exited(state, p, reasons[p.slot])
             if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
             if not self._manual_stops.outlasts(state, p, reasons[p.slot], self.stopped_for_now)
+            if not (self.kept.awaits_start(p) and p.slot not in self._displaced(state))
         }
 
     def follow_leases(self, state: State, wake_up: WakeUp) -> None:
-        """Freeze and thaw containers. It comes first in an evaluation, because it changes how they are seen."""
+        """Freeze, thaw and keep containers. It comes first in an evaluation, because it changes how they are seen."""
         self.freezer.advance(state, self._operations.busy, wake_up)
+        if self.kept.is_in_use(state):
+            self.kept.observe(state, self._node.cluster.view(state), self._displaced(state))
 
     def _awaits_lease(self, state: State, container: Container | None) -> bool:
         """Whether ``container`` stays although its slot is paused, because an expired lease is the only reason."""
@@ -324,6 +342,7 @@ class SlotSupervisor:
         """
         self.handover.observe_faults(state, view, now, wake_up)
         self._dependencies.observe(state, view, containers, now, wake_up)
+        self.kept.update_marks(state, draft)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
@@ -348,6 +367,10 @@ class SlotSupervisor:
                     is_synced_with_all=self._replication.is_synced_with_all,
                 )
             container = promised_container(state, containers, promise)
+            if stated.state is PromiseState.WITHDRAWN:
+                stated = self.kept.withdrawal(state, stated, container)
+            elif container is not None and state.network_owners:
+                stated = self.kept.with_owner(state, stated, container)
             if container is not None and promise.slot not in restoring:
                 follow_hostname(state, promise, container, self.handover.anonymous, draft)
             if stated != promise:
@@ -390,7 +413,7 @@ class SlotSupervisor:
         down_since = engine_down_since(self._node, state, promise)
         if down_since is not None:
             # The engine is down, so use the containers whose processes are still visible on the host.
-            containers = by_slot(self._node.engines.living(self._id))
+            containers = by_slot(self.kept.as_supervised(state, self._node.engines.living(self._id)))
         container = promised_container(state, containers, promise)
         withdrawal = reason_to_withdraw(state, view, promise)
         if withdrawal is not None and self._node.replicator.is_reclaiming(self._id, promise.slot):
@@ -575,6 +598,9 @@ class SlotSupervisor:
         if not replication.is_synced:
             return  # Another node may have started these slots meanwhile.
         durable_promises, durable_homes = replication.durable_promises, replication.durable_homes
+        if self.kept.is_in_use(state):  # This evaluation may have moved or withdrawn a promise.
+            self.kept.observe(state, view, self._displaced(state))
+            containers = self.containers()
         seen, paused, is_on_disk = dict(containers), self.paused(state), not replication.unwritten
         unwanted = frozenset(slot for slot in containers if self.is_elsewhere(state, view, slot))
         for slot in paused.keys() & seen.keys() - unwanted:
@@ -621,8 +647,10 @@ class SlotSupervisor:
             elif isinstance(operation, Start) and not containers.get(operation.slot) and self._has_volumes(operation):
                 # A prune spares the volumes of a created container, so the look before its start stays true.
                 self._operations.create(state, operation, is_first=False)
-            elif isinstance(operation, Stop) and self.freezer.must_kill(state, operation.container):
-                self._operations.perform(state, replace(operation, has_grace=False))
+            elif isinstance(operation, Stop):
+                has_grace = not self.freezer.must_kill(state, operation.container)
+                keeps = self.kept.outlasts_stop(operation.container)
+                self._operations.perform(state, Stop(operation.container, has_grace, keeps))
             else:
                 self._operations.perform(state, operation)
         self._updater.operate(state, wanted, containers, being_read, now)

@@ -58,7 +58,7 @@ DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
 ANONYMOUS_DATA, RESERVED, STOPPED = "anonymous-data", "reserved", "stopped"
 UNWRITTEN = "unwritten"
-EXPOSED, OLD_RUN = "exposed:", "old-run:"
+EXPOSED, OLD_RUN, WIRING = "exposed:", "old-run:", "wiring:"
 """The marks that may follow a promise's fixed fields, from format 2 on."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
@@ -178,9 +178,10 @@ def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
 def read_promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
     lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = unpack(raw)
-    exposed = next((field for field in later if isinstance(field, str) and field.startswith(EXPOSED)), EXPOSED)
-    old_run = next((field for field in later if isinstance(field, str) and field.startswith(OLD_RUN)), OLD_RUN)
-    known = (ANONYMOUS_DATA, RESERVED, STOPPED, UNWRITTEN, exposed, old_run)
+    exposed, old_run, wiring = EXPOSED, OLD_RUN, WIRING
+    if later:
+        exposed, old_run, wiring = (_with_prefix(later, prefix) for prefix in (EXPOSED, OLD_RUN, WIRING))
+    known = (ANONYMOUS_DATA, RESERVED, STOPPED, UNWRITTEN, exposed, old_run, wiring)
     further = [field for field in later if field not in known]
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
@@ -204,8 +205,13 @@ def read_promise(key: str, raw: bytes) -> Promise:
         is_stopped=STOPPED in later,
         is_unwritten=UNWRITTEN in later,
         old_run=old_run.removeprefix(OLD_RUN),
+        wiring=wiring.removeprefix(WIRING),
         exposed=valid_ports(exposed.removeprefix(EXPOSED).split(",")),
     )
+
+
+def _with_prefix(fields: Sequence[object], prefix: str) -> str:
+    return next((field for field in fields if isinstance(field, str) and field.startswith(prefix)), prefix)
 
 
 def later_fields(promise: Promise) -> list[Any]:
@@ -217,6 +223,7 @@ def later_fields(promise: Promise) -> list[Any]:
         *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
         *([UNWRITTEN] if promise.is_unwritten else ()),
         *([OLD_RUN + promise.old_run] if promise.old_run else ()),
+        *([WIRING + promise.wiring] if promise.wiring else ()),
         *(unpack(promise.further) if promise.further else ()),
     ]
 

@@ -34,13 +34,15 @@ class NetworkAttachments:
     """The networks that a container must be attached to.
 
     ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
-    empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any.
+    empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any. ``restarted``: a label
+    that counts instead of the container's own (``Promise.wiring``).
     """
 
     attachments: tuple[Attachment, ...] = ()
     owner: Container | None = None
     missing: str = ""
     socket: str = ""
+    restarted: str = ""
 
     @property
     def label(self) -> str:
@@ -57,7 +59,7 @@ class NetworkAttachments:
 
     def outdates(self, container: Container) -> bool:
         """Whether ``container`` was created with different network attachments, so that it must be replaced."""
-        return container.labels.wiring != "" and self.label not in ("", container.labels.wiring)
+        return container.labels.wiring != "" and self.label not in ("", container.labels.wiring, self.restarted)
 
     def applied_to(self, request: StartRequest) -> StartRequest:
         service, labels = request.service, replace(request.labels, wiring=self.label)
@@ -76,8 +78,9 @@ def network_attachments(
         return NetworkAttachments(missing=waiting_for("a container engine with private networks"))
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+        promise = state.promise(here.node, slot)
         return (
-            NetworkAttachments(owner=found[0])
+            NetworkAttachments(owner=found[0], restarted=promise.wiring if promise else "")
             if found
             else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
         )

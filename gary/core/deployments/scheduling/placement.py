@@ -86,7 +86,7 @@ def unmet_constraint(constraints: Iterable[Constraint], available: AvailableReso
 
 
 def case_mismatches(constraints: Iterable[Constraint], node_resources: Sequence[AvailableResources]) -> list[str]:
-    """Return a warning for each constraint that matches a node only if case is ignored, as it is in Swarm."""
+    """Return a message for each constraint that matches a node only if case is ignored, as it is in Swarm."""
     return [
         f"a constraint expects {constraint.attribute} to be {constraint.value!r}, but a node has {actual!r}: "
         "constraints are case-sensitive"
@@ -198,7 +198,8 @@ class Vacancy:
 
     ``barred``: nodes that must not take it because it failed there. ``places``: the only allowed nodes, because its
     data is there; empty means any. ``group``: slots of one group go to the same node. ``unconnected``: why each listed
-    node cannot provide the slot's networks, or has declined an invitation to run it.
+    node cannot provide the slot's networks, or has declined an invitation to run it. ``keepers``: the nodes that have
+    its stopped container.
     """
 
     slot: Slot
@@ -208,6 +209,7 @@ class Vacancy:
     group: str = ""
     unconnected: Mapping[NodeId, str] = field(default_factory=dict)
     memory: MemoryNeed = NO_NEED
+    keepers: frozenset[NodeId] = frozenset()
 
     def needed(self) -> Requirement:
         return requirement(self.service).using(self.memory)
@@ -249,8 +251,8 @@ def distribute(
     pairs that have just failed, or are likely to. A node without an entry in ``sizes`` counts as idle. ``homes``: the
     node and the service of each stateful replica that the deployment already has.
 
-    Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
-    preference is:
+    Slots that must run together go to a node that has capacity for most of them. A node that has their stopped
+    containers comes first. Otherwise, the order of preference is:
 
     1. None of the services is failing there. Otherwise a failing node would always win by having the fewest replicas.
     2. The host has enough memory really free (see ``memory_room``).
@@ -272,7 +274,7 @@ def distribute(
     counts, affinity = ReplicaCounts(kept, zones), DataAffinity(homes, zones)
     invited: dict[NodeId, list[Slot]] = {}
     declined: dict[Slot, dict[NodeId, str]] = {}
-    for together in _groups(vacancies):
+    for together in sorted(_groups(vacancies), key=lambda group: not any(each.keepers for each in group)):
         name, slot = together[0].service.name, together[0].slot
         needs = [(vacancy, vacancy.needed()) for vacancy in together]
         refusals = {
@@ -293,6 +295,7 @@ def distribute(
         chosen = min(
             possible,
             key=lambda node: (
+                -sum(node in vacancy.keepers for vacancy in together),
                 any((node, service.name) in failing for service in services),
                 memory[node].is_short,
                 crowding.get(node, ()),

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gary import formats
+from gary.core.deployments.containers.kept_containers import keepers
 from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, places, uses_data
 from gary.core.deployments.documents.document_sync import Replication
@@ -448,9 +449,8 @@ class Recruitment:
                 objections[node] = fault
         if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
-        return Vacancy(
-            slot, service, barred - where, where, group_of(state, slot), objections, memory_need(state, slot)
-        )
+        group, memory = group_of(state, slot), memory_need(state, slot)
+        return Vacancy(slot, service, barred - where, where, group, objections, memory, keepers(state, slot))
 
     def _open_call(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float
@@ -462,7 +462,7 @@ class Recruitment:
         may_be_any = witnesses or not all(vacancy.only() for vacancy in vacancies)
         count = (2 * (len(vacancies) + witnesses) + 3) * 2**self._rounds
         asked = sample(weights, count, self._node.rng) if may_be_any else []
-        wanted = only | self._preferred(state, view, vacancies, weights)
+        wanted = only.union(self._preferred(state, view, vacancies, weights), *(each.keepers for each in vacancies))
         asked += [node for node in weights if node in wanted and node not in asked]
         self._rounds += 1
         self._asked.update(asked)

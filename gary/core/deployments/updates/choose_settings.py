@@ -39,7 +39,16 @@ def starts_first(state: State, promise: Promise) -> bool:
     service, before = state.service(promise.slot), state.specs.get(promise.generation)
     if service is None or state.spec is None or plan(state, service).order is not Order.START_FIRST:
         return False
-    return not state.is_current(promise) and not reason_to_stop_first(before, state.spec, service)
+    is_replaced = not state.is_current(promise) and not awaits_restart(state, promise)
+    return is_replaced and not reason_to_stop_first(before, state.spec, service)
+
+
+def awaits_restart(state: State, promise: Promise) -> bool:
+    """Whether the update of the promised container is only a restart, which keeps it."""
+    before, service = state.promised(promise), state.service(promise.slot)
+    if before is None or service is None or state.is_current(promise):
+        return False
+    return specs.fingerprint(before) == specs.fingerprint(service)
 
 
 def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.container_operations import ContainerOperations, stop_grace_period_s
 from gary.core.deployments.containers.dependencies import awaited_before_update
+from gary.core.deployments.containers.kept_containers import run_mark
 from gary.core.deployments.containers.outages import (
     ENGINE_FAILOVER_S,
     engine_down_since,
@@ -37,7 +38,7 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
-from gary.core.deployments.updates.choose_settings import starts_first
+from gary.core.deployments.updates.choose_settings import awaits_restart, starts_first
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replacements import (
     Replacements,
@@ -221,6 +222,8 @@ class SlotUpdater:
         """Return ``promise`` at the current generation. The container is replaced only if its configuration changed."""
         assert state.effective is not None
         is_same = state.is_current(promise)
+        if container is not None and awaits_restart(state, promise):
+            promise = replace(promise, old_run=run_mark(container))
         self._start_first.end(promise.slot)
         before = self._restart_states.get(promise.slot, RestartState())
         self._restart_states[promise.slot] = retried(before, container) if is_same else RestartState()
@@ -356,5 +359,7 @@ def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> 
 def is_replacement(state: State, promise: Promise, container: Container) -> bool:
     """Whether ``container`` is the slot's next container: created for an update, or started by ``start-first``."""
     if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
+        return False
+    if awaits_restart(state, promise):
         return False
     return is_unstarted_replacement(state, container) or starts_first(state, promise)
