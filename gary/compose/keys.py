@@ -502,8 +502,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`false`: do not wait if the service is skipped by its profiles, fails, or is held for an unreachable node."
         ),
         "restart": Supported(
-            "`true`: when a deploy or `gary restart` replaces that service's containers, it replaces this service's "
-            "too."
+            "`true`: when a deploy or `gary restart` replaces or restarts that service's containers, it does so with "
+            "this service's too."
         ),
     },
     SERVICE_NETWORK: {
