@@ -117,6 +117,10 @@ def test_files_in_the_mount_point_of_a_missing_disk_are_used_only_if_the_operato
 def test_a_prune_just_before_the_container_is_created_is_noticed():
     it = Shop()
     it.do("stop")
+    for container in it.home.engine.present(it.cluster.clock.now):  # As ``docker system prune`` does.
+        it.home.engine.stop(container.id, 0.0, it.cluster.clock.now)
+    it.cluster.driver.engine_changed(it.home)
+    it.cluster.run(1.0)
 
     class Prune(Checker):
         watches = (CreateContainer, StartContainer)
