@@ -315,7 +315,9 @@ def test_a_stopped_application_is_saved_and_restored_after_its_volumes_were_prun
     gary("stop", "shop")
     assert gary("backup", "shop")["left_out"] == []
     docker = everyone[0].docker
-    hosts.eventually(lambda: not docker("ps", "--all", "--quiet"), READY_WITHIN_S, "the volumes are no longer held")
+    holds = "ps", "--all", "--quiet", "--filter", "name=gary-hold"
+    hosts.eventually(lambda: not docker(*holds), READY_WITHIN_S, "the volumes are no longer held")
+    docker("container", "prune", "--force")
     docker("volume", "rm", *docker("volume", "ls", "--quiet").split())
     assert "is missing" in " ".join(everyone[0].agent.run("backup", "shop").talk.split())
     gary("restore", "shop")
