@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.client.local_artifacts import LocalArtifacts
+from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.io.effects import Effect, StartContainer
 from gary.errors import CommandError
 from gary.spec import Mount, MountType, Origin, Partition, Retention, Service, Spec, to_json
@@ -79,6 +80,18 @@ def just_booted(cluster: Cluster, host: Host, meanwhile: Callable[[], object]) -
     return lambda: None
 
 
+def forgotten(cluster: Cluster, host: Host, meanwhile: Callable[[], object]) -> Callable[[], object]:
+    """The others remove ``host`` from the members, and compact the document."""
+    first, node = cluster.hosts[0], host.node
+    cut_off(cluster, host, meanwhile)
+    for each in cluster.hosts:
+        cluster.driver.skip_time(each, FORGET_AFTER_S)
+    assert cluster.run_until(lambda: state_on(first).is_gone(node), 130.0, 5.0)
+    (deployment,) = first.agent.deployments.values()
+    cluster.act(first, lambda agent, now: deployment.replication.begin_epoch(now) or agent.here.take_effects())
+    return cluster.heal
+
+
 def held(cluster: Cluster, host: Host, meanwhile: Callable[[], object]) -> Callable[[], object]:
     cluster.kill(host)
     cluster.run(20.0)
@@ -112,6 +125,7 @@ COMMANDS = {
         long(cut_off, "stop"),
         long(just_booted, "scale"),
         long(held, "scale"),
+        long(forgotten, "scale"),
     ],
 )
 def test_a_command_on_an_outdated_node_is_applied_to_the_newest_version(absence, command: str) -> None:

@@ -9,7 +9,7 @@ and all end up with the same document. No agreement is needed, so a lone member 
 
 These facts of other nodes are copied, and it is safe to drop the rest:
 
-- Removals and failure records: always.
+- Removals, failure records and adjustments: always.
 - Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
   placeholders, so that generations keep their numbers. Those before the latest record of numbers are dropped.
 - History records: those of the latest ``HISTORY_MAX`` generations.
@@ -33,6 +33,7 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import (
+    ADJUSTMENTS,
     BREAKS,
     IMMUTABLE,
     MEMBERS,
@@ -146,7 +147,7 @@ def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = 
             continue
         if fact.value == SUPERSEDED and place in known:
             continue
-        if place[0] in IMMUTABLE or not is_stale:
+        if place[0] in (*IMMUTABLE, ADJUSTMENTS) or not is_stale:
             draft.carry(place, fact)
     return draft
 
