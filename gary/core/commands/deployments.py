@@ -24,6 +24,7 @@ from gary.core.commands.earlier_specs import (
     refusing_bad_specs,
     with_carried_over,
 )
+from gary.core.commands.kept_containers import check_containers_are_kept
 from gary.core.commands.mount_planning import (
     _grouped,
     max_rooms,
@@ -190,7 +191,7 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
 
 
 async def restart(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
-    """Replace the containers of one service, or of all services except finished jobs, like a rolling update."""
+    """Restart the containers of one service, or of all services except finished jobs, like a rolling update."""
     state = deployment.state
     assert state.spec is not None
     finished = {service_of(promise.slot) for promise in state.promises if _has_completed(state, promise)}
@@ -201,8 +202,11 @@ async def restart(here: CommandedNode, command: Command, deployment: Deployment)
     if not names:
         hint = f"to run a finished job again, name it: {shell_command('gary restart {}/SERVICE', state.name)}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no running services", hint)
+    names = with_restart_dependents(state.spec, names)
+    check_containers_are_kept(here, command, state, names)
     with refusing_bad_specs():
-        spec = specs.restarted(state.spec, with_restart_dependents(state.spec, names), here.random_hex(MARK_SIZE_BYTES))
+        spec = specs.restarted(state.spec, names, here.random_hex(MARK_SIZE_BYTES), recreates=command["recreate"])
+        spec = started(spec, names & state.stopped_services)  # As in Compose.
         specs.encode(spec)
     return await change(here, deployment, spec, command, {})
 
