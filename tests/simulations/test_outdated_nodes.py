@@ -111,7 +111,7 @@ def converge(cluster: Cluster) -> None:
 
 
 COMMANDS = {
-    "restart": ({}, 3),
+    "restart": ({"recreate": True}, 3),
     "scale": ({"services": {"web": 5}}, 5),
     "stop": ({"services": ["web"]}, 0),
 }
@@ -184,6 +184,18 @@ def test_a_stopped_service_does_not_start_even_briefly_when_an_outdated_node_ret
     starts = Starts(cluster)
     assert healed(cluster) == {"web:1": 4}
     assert starts.on(cluster.hosts) <= {"web:1"}
+
+
+@pytest.mark.long
+def test_a_restart_on_an_outdated_node_restarts_only_its_service_on_the_other_hosts() -> None:
+    cluster, first, outdated = divided(shop("1"))
+    settled(cluster, shop("2"), first)
+    cluster.answer(outdated, "restart", {"app": "shop", "service": "web"})
+    own = [each for host in cluster.hosts[:2] for each in host.engine.present(cluster.clock.now)]
+    assert healed(cluster) == {"api:2": 3, "web:2": 3}
+    after = cluster.started()
+    restarted = {(each.labels.slot[:3], after[each.id] > each.started_at_s) for each in own if each.id in after}
+    assert restarted == {("api", False), ("web", True)}
 
 
 @pytest.mark.long

@@ -19,7 +19,7 @@ network. The facts are decoded into a ``state.State``.
   breaks/<node>, carried/<node>/...      see ``document_entries``; only by <node>
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
-  takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``adopted_slots``; only by <node>
+  takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``anonymous_volumes``; only by <node>
   findings/<node>                        see ``data_findings``; only by <node>
   hostnames/<node>/<slot>                see ``hostname_records``; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
