@@ -66,6 +66,29 @@ class Bridges:
                 endpoint = {"Container": container_id, "EndpointConfig": docker_networks.endpoint(attachment)}
                 await self._request("POST", f"networks/{bridge(attachment.network)}/connect", data=endpoint)
 
+    async def rejoin(self, container_id: str, request: StartRequest) -> None:
+        """Connect a stopped container to the networks that were pruned. It remembers them by their former ids."""
+        found = await self._request("GET", f"containers/{container_id}/json")
+        for attachment in request.attachments:
+            await self.ensure(attachment)
+            name = bridge(attachment.network)
+            former = (found["NetworkSettings"]["Networks"] or {}).get(name)
+            if former is not None and former["NetworkID"] in (
+                "",
+                (await self._request("GET", f"networks/{name}"))["Id"],
+            ):
+                continue
+            if former is not None:
+                await self._request(
+                    "POST", f"networks/{name}/disconnect", data={"Container": container_id, "Force": True}
+                )
+            settings = docker_networks.endpoint(attachment)
+            if request.service.mac_address and attachment is request.attachments[0]:
+                settings["MacAddress"] = request.service.mac_address
+            await self._request(
+                "POST", f"networks/{name}/connect", data={"Container": container_id, "EndpointConfig": settings}
+            )
+
     async def keep(self, wanted: Collection[str]) -> None:
         async with self._lock, self._connection.engine(REQUEST_S_MAX):
             filters = {"label": [docker_networks.LABEL_NETWORK]}

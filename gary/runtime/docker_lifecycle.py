@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from gary.identity import is_one_off
 from gary.runtime import docker_api as api
+from gary.runtime import docker_networks
 from gary.runtime.base import (
     Container,
     ContainerState,
@@ -174,34 +175,41 @@ class Lifecycle:
             return None  # The container was removed. The caller creates a new one and reports its error, if any.
 
     async def _run(self, container_id: str, request: StartRequest, after_s: float = 0.0) -> Container:
-        """Start a created or exited container. If the engine refuses to start it, remove the container.
+        """Start a created or exited container. If the engine refuses, remove it, unless it only waits for a port.
 
         ``after_s`` is a time after the container's previous run, if it had one.
         """
         remember(self._inventory.runs, container_id, (after_s, math.inf))
         self._events.expect(container_id, "start")
         try:
-            container = await self._start_and_inspect(container_id, request)
+            container = await self._start_and_inspect(container_id, request, has_run=after_s > 0)
         except BaseException:
             self._events.cancel_expected(container_id)
             raise
         remember(self._inventory.runs, container_id, (after_s, container.started_at_s))
         return container
 
-    async def _start_and_inspect(self, container_id: str, request: StartRequest) -> Container:
+    async def _start_and_inspect(self, container_id: str, request: StartRequest, *, has_run: bool) -> Container:
         try:
             async with self._connection.engine(START_S_MAX) as docker:
-                if not self._connection.is_podman:
+                if has_run and request.attachments and not self._connection.is_podman:
+                    await self._bridges.rejoin(container_id, request)
+                elif not self._connection.is_podman:
                     await self._bridges.connect(container_id, request.attachments[1:])
                 async with starting_as_victim(container_id, self._proc) if request.is_oom_victim else nullcontext():
                     await docker.containers.container(container_id).start()
         except Refused as error:
-            await self.stop(container_id, 0)
             refusal = PortTaken if api.is_port_in_use_error(error.detail) else StartRefused
+            if refusal is not PortTaken or not has_run or not await self._is_connected(container_id):
+                await self.stop(container_id, 0)
             raise refusal(shorten_error(error.detail, Confidential.of_service(request.service))) from error
         if request.service.post_start:
             await self._run_post_start(container_id, request.service)
         return await self._inventory.inspect_new(container_id)
+
+    async def _is_connected(self, container_id: str) -> bool:
+        """Whether a failed start has left the container in a network. Otherwise it would start without one."""
+        return bool(await self._connection.read_container(f"{container_id}/json", docker_networks.joined))
 
     async def _run_post_start(self, container_id: str, service: Service) -> None:
         hooks = api.executions(service.post_start)

@@ -333,8 +333,9 @@ class MemoryEngine:
             if self.start_error:
                 raise StartRefused(self.start_error)
             ports = self._published(record.service, now)
-        except (PortTaken, StartRefused):
-            del self._records[record.container.id]
+        except (PortTaken, StartRefused) as error:
+            if not isinstance(error, PortTaken) or record.container.state is ContainerState.CREATED:
+                del self._records[record.container.id]
             raise
         record.health = None
         self.suspended.discard(record.container.id)

@@ -102,7 +102,7 @@ def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostnam
     assert deployed.exit_code == 0, deployed.talk
     assert "running, not healthy yet" in deployed.talk
 
-    restarted = host.agent.run("restart", "shop/db")
+    restarted = host.agent.run("restart", "shop/db", "--recreate")
     assert restarted.exit_code == 0, restarted.talk
     found = host.agent.run("exec", "shop/db", "--", "sh", "-c", "cat /data/names; ls /data").output
     assert found.split() == ["shop-db-1", "shop-db-1", "names", "t1", "t2"]

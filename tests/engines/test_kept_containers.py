@@ -23,6 +23,7 @@ SHOP = {
             "restart": "no",
             "volumes": ["data:/named", "/anonymous"],
             "networks": ["front", "back"],
+            "ports": ["8080:80"],
             "secrets": ["word"],
             "post_start": [{"command": ["sh", "-c", HOOK.format("start")]}],
             "pre_stop": [{"command": ["sh", "-c", HOOK.format("stop")]}],
@@ -44,8 +45,11 @@ def test_files_logs_and_volumes_outlast_a_restart_a_stop_a_prune_and_a_reboot(ho
             (container,) = host.running()
             return host.docker("exec", container.id, "cat", file).split()
 
+        def lines():
+            return host.agent.run("logs", "shop").output.count("hello")
+
         def runs():
-            return [len(read(f"{place}/runs")) for place in PLACES], gary("logs", "shop").count("hello")
+            return [len(read(f"{place}/runs")) for place in PLACES], lines()
 
         def addresses():
             (container,) = host.running()
@@ -64,8 +68,12 @@ def test_files_logs_and_volumes_outlast_a_restart_a_stop_a_prune_and_a_reboot(ho
         host.power_on()
         host.agent.start()
         hosts.always(lambda: not host.running(), 3.0, "the service stays stopped")
-        assert gary("logs", "shop").count("hello") == 2
-        gary("start", "shop")
+        assert lines() == 2
+        rival = host.docker("run", "--detach", "--publish", "8080:80", IMAGE, "sleep", "9999").strip()
+        gary("start", "shop", "--detach")
+        hosts.eventually(lambda: "8080" in str(gary("status", "shop")), WITHIN_S, "the port is taken")
+        host.docker("rm", "--force", rival)
+        hosts.eventually(lambda: gary("status", "shop")["state"] == "whole", WITHIN_S, "the service starts")
         assert (runs(), addresses()) == (([3, 3, 3], 3), first)
         assert read("/hooks") == ["start", "stop"] * 2 + ["start"]
 

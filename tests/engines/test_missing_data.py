@@ -27,6 +27,7 @@ def test_services_wait_for_pruned_and_unmounted_data_until_it_is_back_or_given_u
         file = shop(**{name: service(volumes=[mount]) for name, mount in mounts.items()})
         host.agent.gary("deploy", write(host, project, file))
         host.agent.gary("stop", "shop")
+        host.docker("container", "prune", "--force")
         host.docker("volume", "rm", *host.docker("volume", "ls", "--quiet").split())
         mounted.close()
 
@@ -58,6 +59,7 @@ def test_a_taken_over_anonymous_volume_is_found_after_a_prune_and_a_restart_of_t
         host.agent.gary("deploy", path, "--take-over")
         host.agent.gary("stop", "shop")
         host.agent.stop()
+        host.docker("container", "prune", "--force", "--filter", "label=gary.slot")
         host.docker("volume", "rm", *host.docker("volume", "ls", "--quiet", "--filter", "dangling=true").split())
         host.agent.start()
         host.agent.gary("start", "shop")

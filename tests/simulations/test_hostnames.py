@@ -71,8 +71,7 @@ def stop_and_start(cluster: Cluster) -> None:
     ask(cluster, "stop", services=["db"])
     assert cluster.run_until(lambda: not running(cluster), 30.0)
     cluster.run(5.0)
-    ask(cluster, "restart", service="db", recreate=True)  # Otherwise the container would stay.
-    ask(cluster, "start", services=["db"])
+    ask(cluster, "restart", service="db", recreate=True)  # A start would keep the container.
 
 
 def remove_and_deploy(cluster: Cluster, spec: Spec) -> None:

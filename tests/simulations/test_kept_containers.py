@@ -307,3 +307,10 @@ def test_a_host_that_cannot_keep_containers_causes_a_refusal(command: str) -> No
     assert shop.containers() == shop.first
     shop.ask("restart", 40.0, recreate=True)
     assert len(shop.containers().keys() - shop.first.keys()) == 3
+
+
+def test_a_restart_starts_a_stopped_service() -> None:
+    shop = Shop("volume")
+    shop.ask("stop")
+    shop.ask("restart")
+    shop.assert_runs_again()
