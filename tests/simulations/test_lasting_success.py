@@ -13,8 +13,9 @@ from gary.spec.replication import Replicate
 from simulations.content.backup_repositories import TRANSFER_S
 from simulations.content.host_data import Run
 from simulations.host import Host
+from tests.simulations.disk_changes import delete
 from tests.simulations.replicated import live_data, serving, snapshots
-from tests.simulations.support import settled
+from tests.simulations.support import replace_with_release, settled
 from tests.simulations.test_backups import DB, DUMPING, shop
 from tests.simulations.test_replicated_backups import ReplicatedSite
 
@@ -52,7 +53,10 @@ class Scene(ReplicatedSite):
         raise AssertionError(group)
 
     def runs_on_old_data(self, for_s: float) -> bool:
-        return self.cluster.run_until(lambda: any(self.unwanted in live_data(h) for h in serving(self.cluster)), for_s)
+        def is_back() -> bool:  # A copy has only the beginning of a run.
+            return any(run[:3] == self.unwanted[:3] for host in serving(self.cluster) for run in live_data(host))
+
+        return self.cluster.run_until(is_back, for_s)
 
 
 def restore_backup(it: Scene) -> None:
@@ -96,10 +100,10 @@ def test_a_holder_continues_from_the_restored_data(
 def test_a_holder_that_has_missed_the_restore_never_takes_over(
     restore: Callable[[Scene], None], has_dump: bool
 ) -> None:
-    it = Scene(Partition.FAILOVER, has_dump=has_dump, hosts=5)
+    it = Scene(Partition.FAILOVER, has_dump=has_dump, hosts=6)
     absent, present = it.holders
     it.cluster.kill(absent)
-    it.cluster.run(3.0)
+    it.cluster.run(10.0)
     restore(it)
     it.cluster.kill(it.home)
     it.cluster.kill(present)
@@ -160,3 +164,29 @@ def test_no_host_continues_from_a_copy_that_the_data_has_left_behind(
     it.cluster.start(home)
     it.until(lambda: serving(it.cluster), 160.0)
     assert {before <= set(found) for _, found in it.starts} == {True}
+
+
+def test_accepting_the_loss_of_data_outlasts_a_power_cut() -> None:
+    it = ReplicatedSite(shop(DB), hosts=1)
+    (host,) = it.cluster.hosts
+    it.cluster.kill(host)
+    delete(host, "shop_data")
+    it.cluster.start(host)
+    it.until(lambda: "data_missing" in str(it.status()))
+    host.timing = replace(host.timing, write_s=(2.0, 2.0))
+    assert it.cluster.answer(host, "accept", {"app": "shop", "slot": "db/1", "empty": True})["accepted"]
+    it.cluster.kill(host)
+    it.cluster.start(host)
+    it.until(it.cluster.running)
+
+
+def test_a_restore_lasts_with_holders_of_the_previous_release() -> None:
+    it = Scene(Partition.FAILOVER, has_dump=True)
+    for holder in it.holders:
+        replace_with_release(it.cluster, holder, "0.17.0")
+        it.cluster.run(5.0)
+    restore_backup(it)
+    it.cluster.run(1.0)
+    it.cluster.kill(it.home)
+    assert not it.runs_on_old_data(40.0)
+    assert (len(serving(it.cluster)), len(it.store.loads)) == (1, 1)

@@ -14,6 +14,7 @@ from gary.core.deployments.data.data_places import where
 from gary.core.deployments.data.home_nodes import slots_on_same_host
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.memory_needs import waiver
+from gary.core.tasks import wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot
 from gary.problem_codes import ProblemCode
@@ -68,6 +69,8 @@ async def accept_findings(here: CommandedNode, command: Command, deployment: Dep
         hint = "bring the data back, or add --empty to start the replica without it"
         raise CommandError(ErrorCode.REFUSED, f"cannot accept the data of {slot}: {listed(missing)}", hint)
     gate.accept(services)
+    command.responder.has_acted = True
+    await wait_for(here.persist, ())  # This follows the gate's own write, which a power cut must not undo.
     for each in accepted:
         here.events.tell("volumes", f"accepted by an operator: {each.cause}", deployment=deployment.name, slot=slot)
     return _reply(here, slot, [(each.code, each.cause) for each in accepted])
