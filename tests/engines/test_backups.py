@@ -20,12 +20,14 @@ from typing import Any
 
 import pytest
 
+from gary.core.deployments.data.restores import LOADING
 from gary.core.replication.operations import COPYING
 from tests.engines.engines import image_archive
 from tests.engines.floating import FLOATING, get, visitor
 from tests.engines.gates import gate
 from tests.engines.hosts import Cluster, Host, power_off
 from tests.engines.namespaces import Machine, address
+from tests.engines.outside import in_namespace
 from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 
 pytestmark = pytest.mark.engine
@@ -465,3 +467,46 @@ def test_a_restore_outlasts_a_killed_agent_and_then_a_power_cut(hosts: Cluster, 
     hosts.eventually(lambda: kept in others[0].agent.run("snapshots", "shop/db").output, READY_WITHIN_S, "it is back")
     others[0].agent.gary("restore", "shop/db", "--snapshot", kept)
     assert run_in(everyone, "db/1", "cat", "/data/f") == "later"
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"network_mode": "host", "ports": ["80:80"]},
+        {"ports": ["[::]:80:80", "0.0.0.0:80:80", "81:81/udp"], "x-gary": {"replicate": True}},
+    ],
+    ids=("host network", "replicated"),
+)
+def test_a_loading_database_is_closed_again_after_a_flush(hosts: Cluster, project: Path, keys: dict[str, Any]) -> None:
+    require_btrfs()
+    home, other = everyone = hosts.start_agents(2)
+    home.engine.import_image(image_archive(), IMAGE)
+    (gate_directory := project / "gate").mkdir()
+    db = service(SERVER, volumes=["data:/data", f"{gate_directory}:/gate:ro"], stop_signal="SIGKILL", **keys)
+    db["healthcheck"] = check("wget", "-qO-", "http://127.0.0.1/state")
+    db["x-gary"] = db.get("x-gary", {}) | {"backup": {"dump": ["cat", "/data/state"], "load": ["sh", "-c", LOAD]}}
+    deploy(home, project, str(project / "repository"), {"db": db})
+    (home,) = (host for host in everyone if host.running())
+    (other,) = (host for host in everyone if host is not home)
+    run_in(everyone, "db/1", "sh", "-c", "echo saved > /data/state")
+    home.agent.gary("backup", "shop")
+
+    def state() -> str:
+        try:
+            return in_namespace(other.machine.network, lambda: get(address(home.number), "/state", 80))
+        except ConnectionRefusedError:
+            return "refused"
+
+    (gate_directory / "closed").touch()
+    with ThreadPoolExecutor() as pool:
+        restore = pool.submit(home.agent.run, "restore", "shop")
+        try:
+            hosts.eventually(lambda: LOADING in str(home.agent.ask("/v1/deployments/shop")), READY_WITHIN_S, "it loads")
+            assert state() == "refused"
+            for table in re.findall(r"table \w+ gary-load-\w+", home.machine.run(["nft", "list", "tables"])):
+                home.machine.run(["nft", "delete", *table.split()])
+            hosts.eventually(lambda: state() == "refused", 10.0, "it is closed again")
+        finally:
+            (gate_directory / "closed").unlink()
+    assert (restore.result().exit_code, state()) == (0, "saved"), restore.result().talk

@@ -167,6 +167,23 @@ def test_a_database_that_cannot_be_closed_keeps_its_data() -> None:
 
 
 @pytest.mark.long
+def test_after_a_reboot_an_empty_database_starts_only_once_it_is_closed_again() -> None:
+    it, was_closed = closed_site(PUBLISHED)
+    (host,) = it.cluster.hosts
+    host.engine.behave("db", Behaviour(healthy_after_s=5.0))
+    it.restore()
+    it.until(lambda: it.starts)
+    it.cluster.kill(host)
+    it.store.firewall_error = "nft has failed"
+    it.cluster.start(host)
+    it.cluster.run(20.0)
+    assert (it.cluster.running(), "nft has failed" in str(it.status()["slots"])) == ({}, True)
+    it.store.firewall_error = ""
+    it.until(it.is_restored)
+    assert was_closed == [True, True]
+
+
+@pytest.mark.long
 def test_giving_up_a_load_opens_the_database_and_makes_its_data_the_users() -> None:
     failing = shop(replace(PUBLISHED, backup=BackupMethod(dump=("dump",), load=("false",))))
     it, _ = closed_site(*failing.services)

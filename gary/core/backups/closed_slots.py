@@ -6,7 +6,7 @@ other ways: published ports, and the container's own names and addresses. The ru
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
@@ -30,14 +30,6 @@ def peers_of(state: State, slot: Slot) -> list[Slot]:
     restore, image = restores.restore_of(state), state.services[service_of(slot)].image
     saved = {each for part in (restore.parts if restore else ()) for each in part.slots}
     return sorted(each for each in saved if (service := state.service(each)) and service.image == image)
-
-
-def have_stopped(here: BackupNode, deployment: Deployment, slots: Sequence[Slot], *, if_unknown: bool = False) -> bool:
-    """Whether no container of ``slots`` runs. The result is ``if_unknown`` while their engine does not answer."""
-    engines, services = here.engines, filter(None, map(deployment.state.service, slots))
-    if any(engines.away_since(engines.runtime_for(service)) is not None for service in services):
-        return if_unknown
-    return deployment.slot_supervisor.have_stopped(slots)
 
 
 class ClosedSlots:
@@ -81,10 +73,10 @@ class ClosedSlots:
         if not self._is_busy and (self._is_due or (wanted != self._applied and not self._error)):
             self._send(wanted)
         supervisor = deployment.slot_supervisor
-        # A container that has outlived an agent is still closed, and a stop could interrupt its initialization.
+        # The rules of an earlier agent are still in place, and a stop could interrupt a database's initialization.
         has_booted = self._node.advertising.host_epoch == self._node.boot_epoch
-        stopped = (slot for slot in wanted if have_stopped(self._node, deployment, (slot,), if_unknown=has_booted))
-        unclosed = (slot for slot in stopped if not self.is_closed(slot))
+        known = (slot for slot in wanted if has_booted or self._error or slot in self._applied)
+        unclosed = (slot for slot in known if not self.is_closed(slot))
         waiting = dict.fromkeys(unclosed, self._error or restores.RESTORING)
         if waiting != self.waiting:
             others = {slot: reason for slot, reason in supervisor.stopped_for_now.items() if slot not in self.waiting}

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from gary.core.backups.closed_slots import ClosedSlots, have_stopped
+from gary.core.backups.closed_slots import ClosedSlots
 from gary.core.backups.dumps import REPEAT_DELAYS_S, load_command, obstacle_to_repeat
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
@@ -161,7 +161,7 @@ class Restorer:
         here, deployment = self._node, self._deployment
         files = {index: part for index, part in parts.items() if part.kind is not PartKind.DUMP}
         job.step = restores.RESTORING
-        while not (have_stopped(here, deployment, self._slots) and are_settled(here, deployment, self._slots)):
+        while not (self._have_stopped() and are_settled(here, deployment, self._slots)):
             await job.tasks.sleep(STOP_POLL_S)
         await self._closed.wait_until_closed(self._slots)
         owner = owner_of(here, deployment, sorted({*self._slots, *(part.slots[0] for part in files.values())}))
@@ -173,6 +173,12 @@ class Restorer:
             await import_restored(job, group, owner, tuple(data_of(part).mount for part in files.values()), self._keep)
             self._write(replace(self._record(), unused=tuple(sorted({*self._record().unused, *self._slots}))))
             await make_lasting(job, group)
+
+    def _have_stopped(self) -> bool:
+        """An agent that has just started sees no containers until their engine has answered."""
+        engines, services = self._node.engines, filter(None, map(self._deployment.state.service, self._slots))
+        is_known = all(engines.away_since(engines.runtime_for(service)) is None for service in services)
+        return is_known and self._deployment.slot_supervisor.have_stopped(self._slots)
 
     async def _switch(
         self, job: Job, source: PartSource, owner: DataOwner, parts: Mapping[int, BackupPart]
