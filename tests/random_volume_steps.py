@@ -1,10 +1,11 @@
-"""Draws the steps of a ``volume_habits.UserSequence``."""
+"""Draws the steps of a ``volume_restores.RestoreSequence``."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import hypothesis
@@ -12,8 +13,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 from tests.volume_files import MODES, PATH, VOLUMES, File, edited, first_files
-from tests.volume_habits import REMEDIES, UserSequence
-from tests.volume_sequences import FAILOVER_S, HOSTS
+from tests.volume_habits import REMEDIES
+from tests.volume_restores import RestoreSequence
+from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, HOSTS, POWER_CUT
 
 RULES_PER_SEQUENCE = 5
 
@@ -21,7 +23,7 @@ RULES_PER_SEQUENCE = 5
 class RandomSteps(RuleBasedStateMachine):
     """Draws the steps of one sequence. The pause after a step is often too short for its work to finish."""
 
-    def __init__(self, begin: Callable[[int], UserSequence]) -> None:
+    def __init__(self, begin: Callable[[int], RestoreSequence]) -> None:
         super().__init__()
         self._begin = begin
         self._is_begun = False
@@ -31,23 +33,38 @@ class RandomSteps(RuleBasedStateMachine):
         hypothesis.assume(seed)  # Every run begins with the same, simplest example.
         self._draw = data.draw
         host, pause_s = self._one_of(*HOSTS), self._one_of(None, None, None, 0.3, 2)
-        takes_over = self._one_of(False, False, True)
+        beginning = self._one_of("deploy", "deploy", "take over", "deploy", "take over", "missed deploy")
         self.it, self._is_begun = self._begin(seed), True
-        if takes_over:
+        if beginning == "take over":
             self.it.come_from_compose(host, file, True)
+        elif beginning == "missed deploy":
+            self._deploy_twice(host, file)
         else:
             assert self.it.deploy(host, file), self.it.steps
         self._pause(pause_s)
 
+    def _deploy_twice(self, absent: str, file: File) -> None:
+        """Deploy while a host is off, and again through that host before it reaches another."""
+        file = replace(file, mode="off" if file.mode == "off" else "hold")  # Two hosts are too few to fail over.
+        self.it.power_off(absent)
+        self.it.wait(8)
+        assert self.it.deploy(self._host(), file), self.it.steps
+        self.it.wait(8)
+        self.it.isolate(absent, CUT_OFF)
+        self.it.wait(self._one_of(0.4, 4, 15))
+        self.it.deploy(absent, file)
+        self.it.wait(8)
+        self.it.boot()
+
     @rule()
     def edit(self) -> None:
-        self.it.deploy(self._host(), self._draw(edited(self.it.file)))
+        self.it.deploy(self._risky_host(), self._draw(edited(self.it.file)))
         self._pause()
 
     @rule()
     def edit_and_roll_back(self) -> None:
         self.edit()
-        self.it.rollback(self._host())
+        self.it.rollback(self._risky_host())
         self._pause()
 
     @rule()
@@ -61,32 +78,108 @@ class RandomSteps(RuleBasedStateMachine):
 
     @rule()
     def stop_and_start(self) -> None:
-        self.it.stop(self._host(), self._one_of("", *self.it.file.services))
+        self.it.stop(self._risky_host(), self._one_of("", *self.it.file.services))
         self._pause()
-        self._maybe(self.toggle_power, self.edit, self.move)
-        self.it.start(self._host())
+        self._maybe(self.toggle_power, self.edit, self.move, self.prune)
+        self.it.start(self._risky_host())
         self._pause()
+
+    @rule()
+    def restart(self) -> None:
+        self._maybe(self._settle)
+        command = self._one_of(self.it.restart, self.it.restart, self.it.recreate)
+        command(self._risky_host(), self._one_of("", *self.it.file.services))
+        self._pause()
+
+    @rule()
+    def scale(self) -> None:
+        service = self._one_of(*self.it.file.services)
+        if self._one_of(False, True):
+            self.it.deploy(self._host(), replace(self.it.file, shared=(service,)))
+        self.it.scale(self._risky_host(), service, self._one_of(0, 2, 3))
+        self._pause()
+        self._maybe(self.toggle_power, self.edit, self.move, self.lose_writer)
+        self.it.scale(self._risky_host(), service, 1)
+        self._pause()
+
+    @rule()
+    def run(self) -> None:
+        self.it.run(self._host(), self._one_of(*self.it.file.services))
+
+    @rule()
+    def command_outdated_host(self) -> None:
+        """With ``heal``, an isolated host would go its own way, as the file asks."""
+        if self.it.file.mode == "heal":
+            self.it.deploy(self._host(), replace(self.it.file, mode="failover"))
+        self._settle()
+        if self.it.file.mode == "heal":
+            return
+        host, isolation = self._one_of(*HOSTS), self._one_of("", *self.it.cluster.isolations)
+        if isolation == CUT_OFF and self._one_of(False, True):
+            self.it.isolate(host, isolation)
+        else:
+            self.it.power_off(host)
+        self.it.deploy(self._host(), replace(self.it.file, version=self.it.file.version + 1))
+        self._maybe(partial(self.it.stop, self._host(), self._one_of(*self.it.file.services)))
+        self.it.wait(FAILOVER_S if self.it.file.mode == "failover" else 8)
+        if not isolation:
+            self.it.boot()
+        elif not self.it.isolation:
+            self.it.isolate(host, isolation)
+            self.it.wait(self._one_of(0.4, 4, 15))
+        for _ in range(self._one_of(1, 1, 2)):
+            self._one_of(*self._commands_for(host))()
+        self._pause(0, 1, 8)
+        self.it.boot()
+        self._pause()
+
+    def _commands_for(self, host: str) -> list[Callable[[], object]]:
+        it, service = self.it, self._one_of(*self.it.file.services)
+        commands = [partial(each, host, service) for each in (it.restart, it.recreate, it.stop, it.start, it.run)]
+        return [*commands, partial(it.scale, host, service, self._one_of(0, 2)), partial(it.deploy, host, it.file)]
+
+    @rule()
+    def restore_backup(self) -> None:
+        self.it.deploy(self._host(), replace(self.it.file, has_backups=True))
+        self._settle()
+        self.it.back_up(self._risky_host(6))
+        self._maybe(self.edit, self.move, self._switch_off_writer)
+        self._go_back(8)
+
+    @rule()
+    def restore_snapshot(self) -> None:
+        self.it.note_snapshot(self._host(), self._one_of(*self.it.file.services))
+        self._maybe(self.move)
+        self._go_back(3)
+
+    def _go_back(self, duration_s: float) -> None:
+        self.it.go_back(self._risky_host(duration_s))
+        self._one_of(self._pause, self._switch_off_writer)()
 
     @rule()
     def move(self) -> None:
         service = self._one_of(*self.it.file.services)
         sources = [each.host for each in self.it.cluster.containers() if each.service == service][:1]
-        self.it.move(self._host(), service, self._one_of(*(host for host in HOSTS if host not in sources)))
+        self.it.move(self._risky_host(5), service, self._one_of(*(host for host in HOSTS if host not in sources)))
         self._pause()
         self._maybe(self.edit)
 
     @rule()
     def lose_writer(self) -> None:
-        """Switch off a host that has data, for long enough that another one can take over."""
+        service = self._switch_off_writer()
+        if command := self._one_of(None, self.it.release if self.it.file.mode == "off" else self.it.promote):
+            command(self._host(), service)
+            self._pause()
+        self._maybe(self.remove_and_redeploy, self.edit)
+
+    def _switch_off_writer(self) -> str:
+        """Switch off a host with data for long enough that another can take over. Return its service."""
         writers = [(each.host, each.service) for each in self.it.cluster.containers() if each.marks]
         host, service = self._one_of(*sorted(writers) or itertools.product(HOSTS, self.it.file.services))
         if not self.it.off:
             self.it.power_off(host)
         self.it.wait(FAILOVER_S if self.it.file.mode == "failover" else 8)
-        if command := self._one_of(None, self.it.release if self.it.file.mode == "off" else self.it.promote):
-            command(self._host(), service)
-            self._pause()
-        self._maybe(self.remove_and_redeploy, self.edit)
+        return service
 
     @rule()
     def toggle_power(self) -> None:
@@ -105,7 +198,9 @@ class RandomSteps(RuleBasedStateMachine):
 
     @rule()
     def prune(self) -> None:
-        self.it.prune(self._place_of_data()[0], self._one_of(*REMEDIES))
+        host = self._place_of_data()[0]
+        self._maybe(partial(self.it.prune_containers, host))
+        self.it.prune(host, self._one_of(*REMEDIES))
 
     @rule()
     def take_data_from_stopped_services(self) -> None:
@@ -164,6 +259,7 @@ class RandomSteps(RuleBasedStateMachine):
     def _delete(self) -> None:
         host, volume = self._place_of_data(*VOLUMES)
         if volume and not self.it.cluster.containers():
+            self.it.prune_containers(host)
             self.it.delete(host, volume, self._one_of(*REMEDIES))
 
     def _place_of_data(self, *volumes: str) -> tuple[str, str]:
@@ -180,12 +276,21 @@ class RandomSteps(RuleBasedStateMachine):
     def _one_of(self, *choices: Any) -> Any:
         return self._draw(st.sampled_from(choices))
 
-    def _maybe(self, *steps: Callable[[], None]) -> None:
+    def _maybe(self, *steps: Callable[[], object]) -> None:
         if index := self._draw(st.integers(0, len(steps))):
             steps[index - 1]()
 
     def _host(self) -> Any:
         return self._one_of(*(host for host in HOSTS if host != self.it.off))
+
+    def _risky_host(self, duration_s: float = 1) -> str:
+        """Return a host for a command. Perhaps a fault strikes within ``duration_s``, more often early than late."""
+        host = self._host()
+        if fault := self._one_of("", "", CRASH, POWER_CUT):
+            writers = sorted({each.host for each in self.it.cluster.containers() if each.marks})
+            after_s = round(duration_s * (self._one_of(*range(100)) / 100) ** 2, 3)
+            self.it.strike(self._one_of(host, *writers, *HOSTS), fault, after_s)
+        return host
 
     def _pause(self, *choices: float | None) -> None:
         """Wait for one of ``choices`` seconds. None means until the cluster has settled."""
@@ -196,7 +301,7 @@ class RandomSteps(RuleBasedStateMachine):
             self.it.wait(seconds)
 
 
-def run_random(begin: Callable[[int], UserSequence], seed: int) -> None:
+def run_random(begin: Callable[[int], RestoreSequence], seed: int) -> None:
     """Run one random sequence. ``begin`` gets a seed for the cluster, and returns an empty sequence.
 
     Within one longer run, Hypothesis would spend most of the time on near copies of earlier sequences.

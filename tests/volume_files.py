@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from hypothesis import strategies as st
@@ -14,7 +14,9 @@ PATH = "path"
 VOLUMES = ("state", "uploads", PATH)
 """Two named volumes and a host directory. Containers mount each at ``/mnt/NAME``."""
 ANONYMOUS, QUEUE = "anonymous", "queue"
-"""An anonymous volume, and the only service that may have it. No edit changes that service."""
+"""An anonymous volume, and the only service that may have it. As under Compose, the volume ends with that service."""
+WITH_VOLUME = "-with-volume"
+"""Added to the name of an image, for the one that declares the anonymous volume."""
 MODES = ("failover", "off", "hold", "heal")
 """``off`` means no replication. The others are values of ``partition``, with replication."""
 EVERY_S = 5
@@ -25,7 +27,8 @@ class File:
     """``services`` has each service's mounts, such as ``"state uploads:ro"``. ``exempt`` ones are not replicated.
 
     ``groups`` has the ``x-gary.group`` of the services that set it. ``renamed``: another name than ``APP``. The volumes
-    then keep their names.
+    then keep their names. ``version`` is in the environment of all services. ``shared`` ones have ``share_data``.
+    ``in_image``: only its image declares the anonymous volume.
     """
 
     mode: str
@@ -33,14 +36,30 @@ class File:
     exempt: tuple[str, ...] = ()
     groups: Mapping[str, str] = field(default_factory=dict)
     renamed: str = ""
+    version: int = 0
+    replicas: Mapping[str, int] = field(default_factory=dict)
+    shared: tuple[str, ...] = ()
+    in_image: bool = False
+    has_backups: bool = False
 
     def __repr__(self) -> str:
-        options = (f", {key}={value!r}" for key in ("exempt", "groups", "renamed") if (value := getattr(self, key)))
+        options = (f", {each.name}={value!r}" for each in fields(self)[2:] if (value := getattr(self, each.name)))
         return f"File({self.mode!r}, {self.services}{''.join(options)})"
 
     def mounts(self) -> list[tuple[str, str]]:
         """Return all pairs of a service and one of its mounts."""
         return [(service, mount) for service, mounts in self.services.items() for mount in mounts.split()]
+
+    def replicas_of(self, service: str) -> int:
+        return self.replicas.get(service, 1)
+
+    def scaled(self, service: str, count: int) -> File:
+        return replace(self, replicas={name: n for name, n in {**self.replicas, service: count}.items() if n != 1})
+
+    def written(self, services: Collection[str]) -> set[str]:
+        """Return the volumes that the replicas of ``services`` write to."""
+        mounts = (mount for service, mount in self.mounts() if service in services and self.replicas_of(service))
+        return {mount for mount in mounts if mount == volume_of(mount)}
 
     def failing_over(self) -> set[str]:
         """Return the volumes that may continue from a copy without an operator."""
@@ -55,21 +74,33 @@ class File:
         mounts = (other for other in self.services.get(service, "").split() if volume_of(other) != volume_of(mount))
         return replace(self, services={**self.services, service: " ".join(mounts)})
 
-    def compose(self, image: str, path: str) -> dict[str, Any]:
-        """Return the contents of the Compose file. ``path`` is the host directory."""
+    def compose(self, image: str, path: str, repository: str = "") -> dict[str, Any]:
+        """Return the contents of the Compose file. ``path`` is the host directory. Backups need a ``repository``."""
         idle = {"image": image, "command": "sleep 100000", "stop_signal": "SIGKILL", "restart": "always"}
+        idle |= {"environment": {"VERSION": str(self.version)}} if self.version else {}
         services: dict[str, Any] = {name: {**idle, "volumes": []} for name in self.services}
         for name, mount in self.mounts():
             source = {PATH: f"{path}:", ANONYMOUS: ""}.get(volume_of(mount), f"{volume_of(mount)}:")
-            services[name]["volumes"].append(f"{source}/mnt/{mount}")
+            if mount == ANONYMOUS and self.in_image:
+                services[name]["image"] += WITH_VOLUME
+            else:
+                services[name]["volumes"].append(f"{source}/mnt/{mount}")
             if name in self.exempt and mount in VOLUMES:
                 services[name]["x-gary"] = {"replicate": False, "partition": "hold"}
         for name in self.groups.keys() & services.keys():
             services[name].setdefault("x-gary", {})["group"] = self.groups[name]
+        for name in services.keys() & self.shared:
+            services[name].setdefault("x-gary", {})["share_data"] = True
+        for name in services.keys() & self.replicas:
+            services[name]["deploy"] = {"replicas": self.replicas[name]}
         named = sorted({volume_of(mount) for _, mount in self.mounts()} - {PATH, ANONYMOUS})
         settings = {} if self.mode == "off" else {"replicate": {"every": f"{EVERY_S}s"}, "partition": self.mode}
         volumes = {name: {"name": f"{APP}_{name}"} if self.renamed else {} for name in named}
-        return {"name": self.renamed or APP, "x-gary": settings, "services": services, "volumes": volumes}
+        file = {"name": self.renamed or APP, "x-gary": settings, "services": services, "volumes": volumes}
+        if self.has_backups and repository:
+            settings["backup"] = {"repository": repository, "secret": "backup"}
+            file["secrets"] = {"backup": {"content": "RESTIC_PASSWORD=one"}}
+        return file
 
 
 def volume_of(mount: str) -> str:
@@ -121,6 +152,15 @@ def _toggle_exemption(file: File) -> Iterator[File]:
     return (replace(file, exempt=tuple(sorted({*file.exempt} ^ {service}))) for service in file.services)
 
 
+def _upgrade(file: File) -> Iterator[File]:
+    yield replace(file, version=file.version + 1)
+
+
+def _toggle_mount_of_queue(file: File) -> Iterator[File]:
+    for volume in VOLUMES if QUEUE in file.services else ():
+        yield from (file.with_mount(QUEUE, volume), file.without_mount(QUEUE, volume))
+
+
 _EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
     _move_mount,
     _toggle_replication,
@@ -131,11 +171,14 @@ _EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
     _rename_service,
     _change_mode,
     _toggle_exemption,
+    _upgrade,
+    _toggle_mount_of_queue,
 )
 
 
 def _is_allowed(old: File, new: File) -> bool:
-    return bool(new.services.keys() - {QUEUE}) and new.services.get(QUEUE) == old.services.get(QUEUE)
+    before, after = ([service for service, mount in file.mounts() if mount == ANONYMOUS] for file in (old, new))
+    return bool(new.services.keys() - {QUEUE}) and after == before
 
 
 @st.composite
@@ -144,7 +187,9 @@ def first_files(draw: st.DrawFn) -> File:
     file = File(draw(st.sampled_from(MODES)), {})
     for volume in draw(st.permutations(VOLUMES))[: draw(st.integers(2, 3))]:
         file = file.with_mount(draw(st.sampled_from(SERVICES[:2])), volume)
-    return file.with_mount(QUEUE, ANONYMOUS) if draw(st.integers(0, 2)) == 2 else file
+    if draw(st.integers(0, 2)) == 2:
+        file = replace(file.with_mount(QUEUE, ANONYMOUS), in_image=draw(st.booleans()))
+    return file
 
 
 @st.composite

@@ -30,6 +30,9 @@ class UsedCluster(MarkedCluster, Protocol):
     def prune(self, host: str) -> None:
         """Remove the volumes that no container has."""
 
+    def prune_containers(self, host: str) -> None:
+        """Remove the containers that do not run."""
+
     def delete(self, host: str, volume: str) -> None:
         """Remove a named volume unless a container has it, or remove the directory and create it again."""
 
@@ -44,8 +47,6 @@ class UsedCluster(MarkedCluster, Protocol):
         """Raises ``Refused`` if the name of a replicated volume cannot be mounted there."""
 
     def compose_down(self, host: str) -> None: ...
-
-    def restart_agent(self, host: str) -> None: ...
 
 
 class UserSequence(Sequence):
@@ -73,10 +74,17 @@ class UserSequence(Sequence):
 
     def prune(self, host: str, remedy: str) -> None:
         with self._step("prune", host, remedy), self._taking(host, remedy):
+            kept = self.file.written({service for place, service, _ in self._kept if place == host})
+            protected = kept.intersection(self.cluster.on_disk(host) if self.file.mode == "off" else ())
             self.cluster.prune(host)
+            assert protected.issubset(self.cluster.on_disk(host)), "the prune has removed a stopped service's volume"
             is_used = any(each.host == host and ANONYMOUS in each.marks for each in self.cluster.containers())
-            if not is_used and ANONYMOUS not in self.cluster.on_disk(host):  # It gets its first mark late.
+            if not is_used and ANONYMOUS not in self.cluster.on_disk(host):  # It may have had no mark yet.
                 self._taken.setdefault((host, ANONYMOUS), ((), remedy))
+
+    def prune_containers(self, host: str) -> None:
+        with self._step("prune_containers", host):
+            self.cluster.prune_containers(host)
 
     def delete(self, host: str, volume: str, remedy: str) -> None:
         with self._step("delete", host, volume, remedy), self._taking(host, remedy):
@@ -104,8 +112,7 @@ class UserSequence(Sequence):
             if starter == "docker":
                 self.cluster.docker("start", container)
             else:
-                assert self._change(container.host, "start") is not None
-                self._stopped.clear()
+                assert self._adjust(container.host, "start", "")
 
     def compose_up_by_habit(self, service: str) -> None:
         with self._step("compose_up_by_habit", service):

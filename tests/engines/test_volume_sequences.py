@@ -12,7 +12,7 @@ from tests.engines.marked_cluster import OnEngines
 from tests.engines.requirement import require_btrfs, require_programs
 from tests.random_volume_steps import run_random
 from tests.volume_files import File
-from tests.volume_habits import UserSequence
+from tests.volume_restores import RestoreSequence
 from tests.volume_sequences import Sequence
 
 pytestmark = pytest.mark.engine
@@ -44,4 +44,4 @@ def test_data_survives_a_change_of_service_and_a_redeploy_on_the_former_home(on_
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(30))
 def test_a_random_sequence_keeps_all_data(on_engines: OnEngines, seed: int) -> None:
-    run_random(lambda _: UserSequence(on_engines.fresh()), seed)
+    run_random(lambda _: RestoreSequence(on_engines.fresh()), seed)

@@ -2,33 +2,42 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 from gary import compose
+from gary.cli.exit_codes import AgentUnreachable
 from gary.core.io.effects import Effect, Notify, Persist, SetAlarm
 from gary.core.io.io_requests import RequestIo
 from gary.core.io.project_requests import AdoptVolumes
 from gary.errors import CommandError, ErrorCode
-from gary.identity import service_of
+from gary.identity import is_one_off, service_of
 from gary.operations import OPERATIONS
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.other_containers import OtherContainer, OtherMount
 from gary.spec import to_json
 from gary.spec.host_data import EMPTY
 from gossip import Send
-from simulations.cluster import FORMING_S, Cluster
+from simulations.cluster import FORMING_S, Cluster, reply_items
 from simulations.content.host_data import Run, mount_key
 from simulations.host import Host
 from tests.simulations.disk_changes import delete, unmount
-from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, File, volume_named, volume_of
+from tests.simulations.simulated_cli import run_gary
+from tests.simulations.test_backups import SETTINGS
+from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, WITH_VOLUME, File, volume_named, volume_of
 from tests.volume_oracle import Container
-from tests.volume_sequences import HOSTS, Refused, Unanswered
+from tests.volume_restores import answer_of
+from tests.volume_sequences import CUT_OFF, HOSTS, ON_HOLD, Refused, Unanswered
 
 _PATH = "/srv/shop/files"
 _ORDINARY = {**{each: f"{APP}_{each}" for each in VOLUMES}, PATH: _PATH, ANONYMOUS: "a" * 64}
 """What Compose mounts."""
+_IMAGE = "img"
+_ABSENCE_S = 180 * 86_400.0
 _COMPOSE_S = 1.0
 _EFFECTS_PER_S_MAX = 3000
 _ENGINE_DELAYS_S = (1.0, 0.0, 0.3)
@@ -37,31 +46,54 @@ _MARK = "mark"
 """Simulated data is a list of runs, so a mark is stored as a run on a host of this name."""
 
 
+class _FragileCluster(Cluster):
+    """A command ends when its agent dies."""
+
+    def _ask(
+        self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float, *, key_socket: bool
+    ) -> Iterator[Mapping[str, Any]]:
+        life = None if host.agent is None else host.life
+        replies = host.replies[number := self.post(host, operation, arguments)]
+        assert self.run_until(lambda: host.life != life or any(reply.last for reply in replies), wait_s, 0.01)
+        del host.replies[number]
+        yield from reply_items(replies)
+        if not any(reply.last for reply in replies):
+            raise AgentUnreachable(f"the agent of {host.name} has died", "")
+
+
 class Simulated:
-    """A ``UsedCluster`` whose agents are of ``release``, by default the current version."""
+    """A ``RestoredCluster`` whose agents are of ``release``, by default the current version."""
+
+    isolations = (CUT_OFF, ON_HOLD)
 
     def __init__(self, seed: int = 1, release: str = "") -> None:
-        self.cluster = Cluster(len(HOSTS), seed, has_private_networks=True)
+        self.cluster = _FragileCluster(len(HOSTS), seed, has_private_networks=True)
         self.hosts = dict(zip(HOSTS, self.cluster.hosts, strict=True))
         self._release = release
         self._app = APP
         self._events: dict[str, list[str]] = {name: [] for name in HOSTS}
         self._mount: dict[str, Callable[[], None]] = {}
         self._started: list[Container] = []
+        self._one_offs: list[Container] = []
+        self._isolation = ""
         for name, host in self.hosts.items():
             host.name, host.release = name, release
             host.files.own[_PATH], host.data.disks = EMPTY, {_PATH}
+        self.cluster.registry.volumes[_IMAGE + WITH_VOLUME] = (f"/mnt/{ANONYMOUS}",)
         self.cluster.join_all()
         assert self.cluster.run_until(self.cluster.sees_all, 30.0)
         self.cluster.run(FORMING_S)
         for host in self.cluster.hosts:
             host.timing.engine_late_s = _ENGINE_DELAYS_S[seed % len(_ENGINE_DELAYS_S)]
-        self.cluster.driver.watch_starts(lambda host, request: self._started.append(_container(host, "", request)))
+        self.cluster.driver.watch_starts(self._note_start)
         self._second, self._effects = 0, 0
         for kind in (Send, Persist, RequestIo, SetAlarm):
             self.cluster.driver.watch(kind, self._count)
         self.cluster.driver.watch(Notify, self._log)
         self.cluster.driver.watch(RequestIo, _adopt)
+
+    def _note_start(self, host: Host, request: StartRequest) -> None:
+        (self._one_offs if is_one_off(request.labels.slot) else self._started).append(_container(host, "", request))
 
     def _log(self, host: Host, effect: Notify) -> None:
         self._events[host.name].append(f"{self.now_s()} {effect.event.message}")
@@ -77,9 +109,10 @@ class Simulated:
 
     def deploy(self, host: str, file: File, **options: Any) -> Mapping[str, Any]:
         try:
-            spec = compose.load(None, {}, text=json.dumps(file.compose("img", _PATH)))
+            spec = compose.load(None, {}, text=json.dumps(file.compose(_IMAGE, _PATH)))
         except compose.ComposeErrors as error:
             raise Refused(error.errors[0].reason) from error
+        spec = replace(spec, backup=SETTINGS) if file.has_backups else spec
         answer = self._ask(host, "deploy", {"spec": to_json(spec), **{key: it for key, it in options.items() if it}})
         self._app = spec.name
         return answer
@@ -90,6 +123,11 @@ class Simulated:
     def command(self, host: str, name: str, service: str = "", to: str = "") -> Mapping[str, Any]:
         arguments: dict[str, dict[str, Any]] = {
             "stop": {"services": service.split()},
+            "start": {"services": service.split()},
+            "restart": {"service": service or None},
+            "recreate": {"service": service or None, "recreate": True},
+            "scale": {"services": {service: int(to) if to.isdigit() else 0}},
+            "snapshots": {"slot": service},
             "move": {"slot": service, "to": to},
             "promote": {"slot": service, "force": True},
             "release": {"slot": service},
@@ -97,24 +135,66 @@ class Simulated:
         }
         if name == "export-data":
             return self._ask(host, "export_data", {"application": self._app})
-        return self._ask(host, name, {"app": self._app, **arguments.get(name, {})})
+        operation = "restart" if name == "recreate" else name
+        return self._ask(host, operation, {"app": self._app, **arguments.get(name, {})})
+
+    def run(self, host: str, service: str) -> Container:
+        agent, self._one_offs = self.hosts[host], []
+        life, number = agent.life, self.cluster.post(agent, "run", {"app": self._app, "service": service})
+        replies = agent.replies[number]
+        try:
+            self.cluster.run_until(lambda: any(r.last or (r.item or {}).get("stage") == "created" for r in replies), 10)
+            with _translating_errors():
+                created = next((each for each in reply_items(replies) if each.get("stage") == "created"), None)
+            if created:
+                self._ask(host, "start_run", {"app": self._app, "node": created["node"], "id": created["id"]})
+            if not created or not self.cluster.run_until(lambda: bool(self._one_offs), 10):
+                raise Unanswered("the container does not start")
+        finally:
+            self.cluster.driver.input(agent, life, lambda it, now: it.cancel(number, now))
+        return self._one_offs[0]
+
+    def restore_data(self, host: str, service: str, id: str) -> Mapping[str, Any]:
+        target = (f"{self._app}/{service}", "--snapshot") if service else (self._app, "--backup")
+        stores = self.cluster.transfer_service.stores
+        with patch.object(stores, "incremental_pull_s", stores.full_pull_s):  # A restore changes all of the data.
+            return answer_of(*run_gary(self.cluster, self.hosts[host], "restore", *target, id, "--json"))
+
+    def set_aside(self, host: str, name: str) -> Collection[int]:
+        return _marks(self.cluster.transfer_service.copies.set_aside[self.hosts[host]][name])
 
     def _ask(self, host: str, operation: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
-        try:
-            *_, answer = self.cluster.operator(self.hosts[host], wait_s=130.0).command(OPERATIONS[operation], arguments)
-        except CommandError as error:
-            if error.code is ErrorCode.INTERNAL:
-                raise
-            raise (Unanswered if error.code is ErrorCode.TIMEOUT else Refused)(
-                f"{error.message}; {error.hint}"
-            ) from error
-        return answer
+        with _translating_errors():
+            items = self.cluster.operator(self.hosts[host], wait_s=130.0).command(OPERATIONS[operation], arguments)
+            return [{}, *items][-1]
 
     def power_off(self, host: str) -> None:
         self.cluster.kill(self.hosts[host])
 
     def boot(self, host: str) -> None:
         self.cluster.start(self.hosts[host])
+
+    def restart_agent(self, host: str) -> None:
+        self.cluster.restart(self.hosts[host])
+
+    def isolate(self, host: str, isolation: str) -> None:
+        self._isolation = isolation
+        if isolation == CUT_OFF:
+            self.cluster.cut(self.hosts[host])
+            return
+        self.cluster.answer(self.cluster.live()[0], "rotate", {"overlap_s": 60.0})
+        self.sleep(70.0)
+        for each in self.cluster.hosts:
+            each.wall_skew_s += _ABSENCE_S
+
+    def reconnect(self, host: str) -> None:
+        self.cluster.heal()
+        other = next(each for each in self.cluster.live() if each.name != host)
+        assert self._isolation == CUT_OFF or self.cluster.join(self.hosts[host], other).error is None
+        assert self.cluster.run_until(self.cluster.sees_all, 120.0)
+
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        self.cluster.clock.after(seconds, action)
 
     def now_s(self) -> float:
         return self.cluster.clock.now
@@ -127,7 +207,7 @@ class Simulated:
             _container(host, container.id, host.data.requests[container.id])
             for host in self.cluster.live()
             for container in host.engine.present(self.now_s())
-            if container.state is ContainerState.RUNNING
+            if container.state is ContainerState.RUNNING and not is_one_off(container.labels.slot)
         ]
 
     def started(self) -> list[Container]:
@@ -137,6 +217,8 @@ class Simulated:
     def write(self, container: Container, volume: str, mark: int) -> bool:
         data = self.hosts[container.host].data
         if request := data.requests.get(container.id):
+            if container.id not in self.hosts[container.host].engine.living(self.now_s()):
+                return False
             contents = data.contents_for(request, key := _keys(request)[volume])
         else:
             contents, key = data.contents, _ORDINARY[volume]
@@ -155,6 +237,13 @@ class Simulated:
     def prune(self, host: str) -> None:
         for key in self._unused(host):
             delete(self.hosts[host], key)
+
+    def prune_containers(self, host: str) -> None:
+        engine = self.hosts[host].engine
+        for container in engine.present(self.now_s()):
+            if container.state is not ContainerState.RUNNING:
+                engine.vanish(container.id)
+        self.cluster.driver.engine_changed(self.hosts[host])
 
     def delete(self, host: str, volume: str) -> None:
         if volume == PATH or _ORDINARY[volume] in self._unused(host):
@@ -197,8 +286,17 @@ class Simulated:
         self.hosts[host].data.contents.pop(_ORDINARY[ANONYMOUS], None)
         self.cluster.driver.engine_changed(self.hosts[host])
 
-    def restart_agent(self, host: str) -> None:
-        self.cluster.restart(self.hosts[host])
+
+@contextlib.contextmanager
+def _translating_errors() -> Iterator[None]:
+    try:
+        yield
+    except AgentUnreachable as error:
+        raise Unanswered(error.message) from error
+    except CommandError as error:
+        if error.code is ErrorCode.INTERNAL:
+            raise
+        raise (Unanswered if error.code is ErrorCode.TIMEOUT else Refused)(f"{error.message}; {error.hint}") from error
 
 
 def _other_mount(mount: str) -> OtherMount:
@@ -225,4 +323,5 @@ def _keys(request: StartRequest) -> dict[str, str]:
 
 def _container(host: Host, id: str, request: StartRequest) -> Container:
     marks = {mount: _marks(host.data.contents_for(request, key).get(key, ())) for mount, key in _keys(request).items()}
-    return Container(host.name, service_of(request.labels.slot), id, marks)
+    slot, version = request.labels.slot, int(dict(request.service.environment).get("VERSION", 0))
+    return Container(host.name, service_of(slot), id, marks, version, 1 if is_one_off(slot) else int(slot[-1]))

@@ -9,7 +9,7 @@ from gary.core.known_directories import Change
 from tests.simulations.marked_cluster import Simulated
 from tests.volume_files import File
 from tests.volume_habits import UserSequence
-from tests.volume_sequences import HEALTHY_S, HOSTS
+from tests.volume_sequences import HOSTS
 
 pytestmark = pytest.mark.long
 
@@ -35,6 +35,7 @@ def prune_during_a_stop(it):
     home, other = deploy(it, PLAIN)
     it.stop(other)
     it.settle()
+    it.prune_containers(home)
     it.prune(home, "restore an old copy")
     it.start(other)
 
@@ -165,9 +166,9 @@ def test_the_oracle_finds_a_start_on_a_pruned_volume_that_was_in_use(file, monke
         remove(it)
         it.rename(other, file)
         it.settle()
-    it.wait(HEALTHY_S + 2)
     it.stop(other)
     it.settle()
+    it.prune_containers(home)
     it.prune(home, "accept")
     it.start(other)
     with pytest.raises(AssertionError, match="has no data"):

@@ -1,0 +1,141 @@
+"""Restores, restarts and commands on outdated hosts keep the data and the version. ``RestoreSequence`` checks that."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulations.marked_cluster import Simulated
+from tests.simulations.test_volume_habits import PLAIN, QUEUE, REPLICATED, deploy
+from tests.volume_restores import RestoreSequence
+from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, ON_HOLD
+
+pytestmark = pytest.mark.long
+
+
+def lose_the_host_of_an_images_volume(it):
+    it.power_off(deploy(it, replace(QUEUE, in_image=True))[0])
+    it.wait(FAILOVER_S)
+
+
+def restart(it):
+    it.restart(deploy(it, PLAIN)[1])
+
+
+def stop_and_start(it):
+    _, other = deploy(it, PLAIN)
+    it.stop(other)
+    it.settle()
+    it.start(other)
+
+
+def prune_during_a_stop(it):
+    home, other = deploy(it, PLAIN)
+    it.stop(other)
+    it.settle()
+    it.prune(home, "restore")
+
+
+def scale_with_a_volume(it):
+    it.scale(deploy(it, PLAIN)[1], "db", 3)
+
+
+def miss_an_upgrade(it, isolation):
+    home, other = deploy(it, PLAIN)
+    it.power_off(other)
+    assert it.deploy(home, replace(PLAIN, version=1))
+    it.wait(8)
+    it.isolate(other, isolation) if isolation else it.boot()
+    return other
+
+
+def restart_after_a_boot(it):
+    it.restart(miss_an_upgrade(it, ""))
+
+
+def scale_while_cut_off(it):
+    it.scale(miss_an_upgrade(it, CUT_OFF), "db", 0)
+
+
+def stop_on_hold(it):
+    host = miss_an_upgrade(it, ON_HOLD)
+    it.wait(15)
+    it.stop(host)
+
+
+def run_on_hold(it):
+    home, other = deploy(it, PLAIN)
+    it.power_off(home)
+    it.wait(8)
+    it.release(other, "db")
+    it.wait(8)
+    it.isolate(home, ON_HOLD)
+    it.wait(15)
+    it.run(home, "db")
+
+
+def miss_the_first_deploy(it):
+    it.power_off("h3")
+    it.wait(8)
+    assert it.deploy("h1", PLAIN)
+    it.wait(8)
+    it.isolate("h3", CUT_OFF)
+    it.wait(15)
+    it.deploy("h3", PLAIN)
+    it.wait(8)
+
+
+def lose_the_home_after_a_restore(it):
+    home, other = deploy(it, replace(REPLICATED, has_backups=True))
+    it.back_up(other)
+    it.go_back(other)
+    it.power_off(home)
+    it.wait(FAILOVER_S)
+
+
+def lose_the_home_after_going_back_to_a_snapshot(it):
+    home, other = deploy(it, REPLICATED)
+    it.note_snapshot(other, "db")
+    it.go_back(other)
+    it.power_off(home)
+    it.wait(FAILOVER_S)
+
+
+def crash_during_the_import_of_a_restore(it):
+    home, other = deploy(it, replace(REPLICATED, has_backups=True))
+    it.back_up(other)
+    it.strike(home, CRASH, 4.0)
+    it.go_back(other)
+
+
+FAILURES_OF_0_17 = {
+    lose_the_host_of_an_images_volume: "has no data in anonymous",
+    restart: "has lost its container's files",
+    stop_and_start: "has lost its container's files",
+    prune_during_a_stop: "has removed a stopped service's volume",
+    scale_with_a_volume: "has no data",
+    restart_after_a_boot: "version 0",
+    scale_while_cut_off: "version 0",
+    stop_on_hold: "version 0",
+    run_on_hold: "has old data",
+    miss_the_first_deploy: "on the isolated h3 has no data",
+    lose_the_home_after_a_restore: "that a restore has undone",
+    lose_the_home_after_going_back_to_a_snapshot: "that a restore has undone",
+    crash_during_the_import_of_a_restore: "the previous data is the backup",
+}
+
+
+def run(steps, release=""):
+    steps(it := RestoreSequence(Simulated(1, release)))
+    it.finish()
+
+
+@pytest.mark.parametrize("steps", FAILURES_OF_0_17)
+def test_a_command_keeps_the_data_and_the_version_or_is_refused(steps):
+    run(steps)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("steps", FAILURES_OF_0_17)
+def test_the_oracle_finds_the_faults_of_gary_0_17(steps):
+    with pytest.raises(AssertionError, match=FAILURES_OF_0_17[steps]):
+        run(steps, "0.17.0")
