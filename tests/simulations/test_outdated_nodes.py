@@ -20,6 +20,7 @@ from simulations.host import Host
 from simulations.releases.archive import releases
 from tests.simulations import test_backups as backups
 from tests.simulations import test_external_secrets as secrets
+from tests.simulations.replicated import database
 from tests.simulations.support import cluster_of, long, replace_with_release, settled
 from tests.simulations.test_one_offs import Run
 
@@ -176,6 +177,25 @@ def test_commands_on_two_sides_both_count_and_the_later_one_for_the_same_setting
 
 
 @pytest.mark.long
+def test_a_later_command_counts_for_a_service_that_it_names_but_does_not_change_on_its_node() -> None:
+    cluster, first, outdated = divided(shop("1"))
+    scale(cluster, first, api=1)
+    scale(cluster, outdated, api=3, web=4)
+    assert healed(cluster) == {"api:1": 3, "web:1": 4}
+
+
+@pytest.mark.long
+def test_a_count_is_not_applied_to_a_version_that_replicates_the_service() -> None:
+    cluster, first, outdated = divided(shop("1", replicas=1))
+    assert cluster.deploy(first, database(Partition.HOLD), new_data=True).error is None
+    cluster.run(20.0)
+    scale(cluster, outdated, web=0)
+    cluster.heal()
+    converge(cluster)
+    assert state_on(first).services["web"].replicas == 1
+
+
+@pytest.mark.long
 def test_a_stopped_service_does_not_start_even_briefly_when_an_outdated_node_returns() -> None:
     cluster, first, outdated = divided(shop("1"))
     cluster.answer(first, "stop", {"app": "shop", "services": ["api"]})
@@ -289,7 +309,8 @@ def test_a_count_for_a_service_without_data_is_not_applied_to_a_version_with_dat
     with_data = shop("2", replicas=1, mounts=(backups.VOLUME,), partition=backups.DB.partition)
     cluster.answer(first, "deploy", {"spec": to_json(with_data), "new_data": True})
     cluster.run(20.0)
-    scale(cluster, outdated, web=3, api=4)
+    scale(cluster, outdated, web=3)
+    scale(cluster, outdated, api=4)
     assert healed(cluster) == {"api:2": 4, "web:2": 1}
 
 

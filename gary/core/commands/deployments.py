@@ -447,7 +447,8 @@ async def _write(
         await wait_for(deployment.defer, PendingDeploy(generation, spec))
         return answer
     draft = deployment.document.draft()
-    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command))
+    named = command.arguments.get("services") or state.services
+    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     set_hostnames(state, here.node, _hostnames(command), draft)

@@ -1,13 +1,13 @@
 """Keep what commands such as ``gary scale`` have set, when a generation that did not know of them wins. No IO.
 
-Such a command records each setting that it changes, with the time. For each setting, the latest record counts, unless a
-deploy is later still. If the current generation does not descend from the record's, any member writes a *merge*: the
-current spec with those settings. Several members may do so at once, and they write the same spec.
+Such a command records each setting that it names or changes, with the time. For each setting, the latest record
+counts, unless a deploy is later still. If the current generation does not descend from the record's, any member writes
+a *merge*: the current spec with those settings. Several members may do so at once, and they write the same spec.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -20,10 +20,13 @@ from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS, is_same_version
 from gary.identity import Generation
 from gary.spec import Service, Spec, SpecError, stops
+from gary.spec.replica_data import divided_data_faults
 
 COMMANDS: Final = ("scale", "restart", "stop", "start")
 MERGE: Final = "merge"
 _REPLICAS, _GROUP, _STOPPED, _PAUSED = "replicas", "group", "stopped", "paused"
+_NAMED: Final = {"scale": (_REPLICAS, _STOPPED), "stop": (_STOPPED,), "start": (_STOPPED,)}
+"""What a command sets in the services that it names. Other nodes may have another value, even if this one has not."""
 _LABEL_FIELDS: Final = ("labels", "service_labels")
 """Each of Gary's own labels is a setting too, named ``FIELD:LABEL``."""
 
@@ -36,7 +39,9 @@ class Merge:
     applied: tuple[Adjustment, ...]
 
 
-def adjustments_by(action: str, old: Spec, new: Spec, at: int, generation: Generation) -> list[Adjustment]:
+def adjustments_by(
+    action: str, old: Spec, new: Spec, at: int, generation: Generation, named: Container[str]
+) -> list[Adjustment]:
     """Return the records for a generation. What a rollback changes belongs to its version, and suits no other."""
     if action in (*WHOLE_SPECS, MERGE):
         return []
@@ -44,7 +49,8 @@ def adjustments_by(action: str, old: Spec, new: Spec, at: int, generation: Gener
     return [
         Adjustment(service, setting, value if action in COMMANDS else None, at, generation)
         for (service, setting), value in _settings(new).items()
-        if service in services and before.get((service, setting), "") != value
+        if service in services
+        if before.get((service, setting), "") != value or (service in named and setting in _NAMED.get(action, ()))
     ]
 
 
@@ -94,14 +100,11 @@ def _missed(state: State, ancestors: Sequence[Generation]) -> list[Adjustment]:
 
 
 def _suits(state: State, record: Adjustment, current: Generation) -> bool:
-    """The command has checked what scaling means for a service's data, but only for the version that it knew."""
+    """The command has checked what scaling means for replicated data, but only for the version that it knew."""
     service = state.services.get(record.service)
-    is_about_data = record.setting in (_REPLICAS, _GROUP) and service is not None and _has_data(state, service)
-    return not is_about_data or is_same_version(record.generation, current)
-
-
-def _has_data(state: State, service: Service) -> bool:
-    return bool(service.group) or service.name in state.sharing or state.has_data(f"{service.name}/1")
+    is_replicated = service is not None and bool(service.replicate or service.group)
+    may_regroup = record.setting == _GROUP or (record.setting == _REPLICAS and is_replicated)
+    return not may_regroup or is_same_version(record.generation, current)
 
 
 def _adjusted(spec: Spec, command: Iterable[Adjustment]) -> Spec:
@@ -110,9 +113,11 @@ def _adjusted(spec: Spec, command: Iterable[Adjustment]) -> Spec:
     wanted = {**_settings(spec), **values}
     named = [service.name for service in spec.services if any(name == service.name for name, _ in values)]
     services = (_started_with(each, wanted) if each.name in named else each for each in spec.services)
-    spec = replace(spec, services=tuple(services))
+    before, spec = stops.started(spec, named), replace(spec, services=tuple(services))
     counts = {name: values[name, _REPLICAS] for name in named if (name, _REPLICAS) in values}
     spec = specs.scaled(spec, {name: int(count) if count.isdecimal() else -1 for name, count in counts.items()})
+    for fault in divided_data_faults(spec, before):
+        raise SpecError(".".join(fault.keys), fault.reason)
     spec = stops.stopped(spec, [name for name in named if wanted[name, _STOPPED]])
     if spec.backup is not None:
         spec = replace(spec, backup=replace(spec.backup, is_paused=bool(wanted["", _PAUSED])))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from itertools import pairwise
 from typing import Final
 
@@ -29,9 +30,18 @@ _ADJUSTMENTS: Final = (*COMMANDS, MERGE, "access")
 
 
 def add_generation(
-    draft: Draft, state: State, view: ClusterView, generation: Generation, spec: Spec, cause: Cause
+    draft: Draft,
+    state: State,
+    view: ClusterView,
+    generation: Generation,
+    spec: Spec,
+    cause: Cause,
+    named: Container[str] = (),
 ) -> None:
-    """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large."""
+    """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large.
+
+    ``named``: the services that the command is for.
+    """
     draft.deploy(generation, spec, state.format)
     if state.format < formats.HISTORY:
         return
@@ -41,7 +51,9 @@ def add_generation(
         ended = Outcome.REPLACED if ended is Outcome.IN_PROGRESS else ended
         draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended))
     if state.spec is not None:
-        for record in adjustments_by(cause.action, state.spec, spec, command_clock(state, cause.at_s), generation):
+        for record in adjustments_by(
+            cause.action, state.spec, spec, command_clock(state, cause.at_s), generation, named
+        ):
             draft.adjust(record)
 
 
