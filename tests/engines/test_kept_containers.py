@@ -3,7 +3,9 @@
 import pytest
 
 from tests.engines.engines import IMAGE
-from tests.engines.test_from_compose import WITHIN_S, write
+from tests.engines.releases import PRESENT, released
+from tests.engines.test_from_compose import WITHIN_S, service, write
+from tests.engines.test_volume_names import file as replicated
 
 pytestmark = pytest.mark.engine
 
@@ -83,3 +85,47 @@ def test_files_logs_and_volumes_outlast_a_restart_a_stop_a_prune_and_a_reboot(ho
         gary("stop", "shop")
         gary("remove", "shop")
         hosts.eventually(lambda: not host.engine.containers(running=False), WITHIN_S, "no container is left")
+
+
+@pytest.mark.soak
+def test_a_stopped_container_stays_only_while_its_replicated_data_does(hosts):
+    everyone = hosts.start_agents(3)
+    gary = everyone[0].agent.gary
+    hosts.deploy(everyone[0], replicated(replicate=True, partition="failover"))
+
+    def add(word):
+        """Write ``word`` into the data and outside it. Return the host, and what both places have."""
+        (host,) = (host for host in everyone if host.running())
+        line = f"for f in /data/marks /marks; do echo {word} >> $f; sync $f; echo $(cat $f); done"
+        return host, *host.docker("exec", host.running()[0].id, "sh", "-c", line).splitlines()
+
+    home, *_ = add("a")
+    gary("restart", "shop")
+    gary("stop", "shop")
+    home.agent.stop()
+    home.agent.start()
+    home.engine.prune_volumes()
+    gary("start", "shop")
+    assert add("b") == (home, "a b", "a b")
+
+    other = next(host for host in everyone if host is not home)
+    gary("stop", "shop")
+    gary("move", "shop/db", "--to", other.name)
+    gary("start", "shop")
+    assert add("c") == (other, "a b c", "c")
+    assert not home.engine.containers("gary.slot", running=False)
+
+    gary("stop", "shop")
+    hosts.deploy(everyone[0], replicated())
+    assert add("d") == (other, "a b c d", "d")
+
+
+@pytest.mark.soak
+def test_an_agent_that_cannot_keep_containers_restarts_only_with_recreate(hosts):
+    (host,) = hosts.start_agents(1, release=released("0.17.0"))
+    hosts.deploy(host, {"name": "shop", "services": {"web": service()}})
+    before, host.agent.release = host.running(), PRESENT  # Only the CLI is new.
+    refused = host.agent.run("restart", "shop")
+    assert ("too old to keep containers" in refused.talk, host.running()) == (True, before)
+    host.agent.gary("restart", "shop", "--recreate")
+    assert host.running()[0].id != before[0].id

@@ -145,8 +145,9 @@ class SlotSupervisor:
 
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot, except one-off and stopped ones."""
-        corrected = map(self.freezer.corrected, self._node.engines.containers(self._id))
-        listed = self.kept.as_supervised(self._replication.state, corrected)
+        listed: Iterator[Container] = map(self.freezer.corrected, self._node.engines.containers(self._id))
+        if self.kept.is_in_use(state := self._replication.state):
+            listed = self.kept.as_supervised(state, listed)
         return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self._schedules.is_removed(c))
 
     @property
