@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from gary.core.replication.home.late_copies import Lag
 from gary.spec import Partition
 from gary.spec.replication import Replicate
-from simulations.content import snapshot_stores
 from tests.simulations import test_replication_commands
 from tests.simulations.test_notifications import Phone
 from tests.simulations.test_replication_commands import Console, events
@@ -52,7 +51,7 @@ def test_slow_copies_show_everywhere_until_they_catch_up(it: Console, monkeypatc
     it.begin(Partition.FAILOVER, replicate=DEFAULT)
     phone = Phone(it.cluster)
     with monkeypatch.context() as slow:
-        slow.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 45.0)
+        slow.setattr(it.cluster.transfer_service.stores, "incremental_pull_s", 45.0)
         assert phone.next(70.0).startswith(TITLE)
         assert phone.during(150.0) == []
         assert all(TITLE in it.run(command) for command in ("ps", "status shop"))

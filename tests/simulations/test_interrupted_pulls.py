@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from gary.core.io.snapshot_requests import PullSnapshot
-from simulations.content import data_copies, snapshot_stores
+from simulations.content import data_copies
 from simulations.host import Host
 from tests.simulations.replicated import Replicated, database, snapshots
 from tests.simulations.test_moves import Moving
@@ -66,7 +66,7 @@ def test_a_first_copy_continues_after_a_gap_of_minutes_for_all_hosts() -> None:
 
 def test_a_holder_stops_reporting_a_blocked_port_while_its_long_copy_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     world, home = with_copies()
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 60.0)
+    monkeypatch.setattr(world.cluster.transfer_service.stores, "incremental_pull_s", 60.0)
     holder = next(host for host in world.cluster.hosts if host is not home)
     home.fails_transfers = True
     assert world.cluster.run_until(lambda: bool(group_on(holder).local.problem()), 15.0)

@@ -12,7 +12,6 @@ from gary.cli.output.replica_table import problem_lines
 from gary.core.deployments.jobs.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service
-from simulations.content import snapshot_stores
 from tests.simulations.replicated import database, live_data, snapshots
 from tests.simulations.support import soak
 from tests.simulations.test_last_writes import RARELY, settled, written_until_s
@@ -165,7 +164,7 @@ def test_runs_succeed_with_a_reason_while_no_holder_can_take_a_copy():
 
 def test_a_large_copy_makes_no_scheduled_run_be_skipped(monkeypatch):
     it = Migration(replace(MIGRATION, schedule="* * * * *"))
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 600.0)
+    monkeypatch.setattr(it.cluster.transfer_service.stores, "incremental_pull_s", 600.0)
     it.cluster.run(50.0)
     assert it.results() == ["running"]
     assert it.cluster.run_until(lambda: len(it.starts) == 2, 12.0)

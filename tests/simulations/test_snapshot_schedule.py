@@ -116,7 +116,7 @@ def test_an_explicit_interval_is_kept(replicate):
 @pytest.mark.parametrize(("pull_s", "changed_bytes", "age_s"), [(2.0, 10**7, 5), (7.0, 10**8, 15), (14.0, 10**9, 30)])
 def test_copies_keep_up_with_a_lasting_load(monkeypatch, pull_s, changed_bytes, age_s):
     world = World()
-    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", pull_s)
+    monkeypatch.setattr(world.cluster.transfer_service.stores, "incremental_pull_s", pull_s)
     world.stores.changed_bytes = changed_bytes
     world.cluster.run(10.0)
     assert not world.cluster.run_until(lambda: world.home.agent.gauges()["copy_age_seconds"] > age_s, 90.0)
@@ -126,7 +126,7 @@ def test_copies_keep_up_with_a_lasting_load(monkeypatch, pull_s, changed_bytes, 
 def test_slow_rounds_of_a_quiet_group_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
     for pull_s, counts in ((4.0, (9, 10)), (30.0, (2,)), (0.5, (29, 30))):
-        monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", pull_s)
+        monkeypatch.setattr(world.cluster.transfer_service.stores, "incremental_pull_s", pull_s)
         world.cluster.run(120.0)
         assert world.taken_in(120.0) in counts
 

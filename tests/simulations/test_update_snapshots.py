@@ -47,9 +47,9 @@ class Updates(Console):
             self.deploy(version("img", **service))
         return holders
 
-    def _started(self, host: Host, started: Any, container: str, run: Run) -> None:
+    def _started(self, host: Host, started: Any, container: str, run: Run, **options: bool) -> None:
         image = self.images[run[:3]] = host.data.requests[container].service.image
-        started(container, run)
+        started(container, run, **options)
         if image != "next" and not {"broken", "next"}.isdisjoint(self.images_in(live_data(host))):
             host.engine.crash(container, self.cluster.clock.now)
 
