@@ -6,8 +6,9 @@ import pytest
 
 from tests.simulations.marked_cluster import Simulated
 from tests.simulations.test_volume_habits import PLAIN, QUEUE, REPLICATED, deploy
+from tests.volume_files import File
 from tests.volume_restores import RestoreSequence
-from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, ON_HOLD
+from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, ON_HOLD, Refused
 
 pytestmark = pytest.mark.long
 
@@ -139,3 +140,31 @@ def test_a_command_keeps_the_data_and_the_version_or_is_refused(steps):
 def test_the_oracle_finds_the_faults_of_gary_0_17(steps):
     with pytest.raises(AssertionError, match=FAILURES_OF_0_17[steps]):
         run(steps, "0.17.0")
+
+
+def test_a_redeploy_without_replication_waits_for_the_home_of_a_replicated_anonymous_volume():
+    it, file = RestoreSequence(Simulated(28)), File("hold", {"db": "state", "queue": "anonymous"})
+    assert it.deploy("h1", file)
+    it.settle()
+    it.power_off("h1")
+    it.wait(8)
+    it.remove("h2")
+    it.wait(2)
+    assert it.deploy("h2", replace(file, mode="off"))
+    it.wait(8)
+    assert not it.cluster.containers()
+    it.finish()
+
+
+def test_the_oracle_finds_a_refused_command_that_has_changed_something(monkeypatch):
+    it = RestoreSequence(Simulated())
+    home, _ = deploy(it, PLAIN)
+    command = it.cluster.command
+
+    def act_and_refuse(*arguments):
+        command(*arguments)
+        raise Refused("nothing was changed")
+
+    monkeypatch.setattr(it.cluster, "command", act_and_refuse)
+    with pytest.raises(AssertionError, match="a refused command has changed the containers"):
+        it.recreate(home)

@@ -33,6 +33,9 @@ def homes_to_retain(
     if state.drill is not None:  # Its data is deleted with it.
         return []
     last, locations = state.before_removal, state.before_removal.locations
+    copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
+    # The next deploy may not replicate their anonymous volumes, and must still wait for them.
+    adopted = last.adopted.union(each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied)
     homes = [
         Home(move.to, slot, move.turn, 0, (), name_of(move.to))
         for slot, move in last.latest_moves.items()
@@ -42,7 +45,7 @@ def homes_to_retain(
     for home in dict.fromkeys((*last.home_by_slot.values(), *own)):
         claims = {source: locations.find(source, index_of(home.slot)) for source in home.sources}
         kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
-        if kept or not home.sources or home.slot in last.adopted:
+        if kept or not home.sources or home.slot in adopted:
             homes.append(replace(home, sources=kept))
     homes += _released_without_successor(last) if state.is_removed else ()
     listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
@@ -52,8 +55,7 @@ def homes_to_retain(
         if claim.node and claim not in listed
     ]
     homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
-    homes = [replace(home, is_adopted=home.slot in last.adopted) for home in homes]
-    copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
+    homes = [replace(home, is_adopted=home.slot in adopted) for home in homes]
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
 
