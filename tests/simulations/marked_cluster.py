@@ -186,6 +186,8 @@ class Simulated:
         self.sleep(70.0)
         for each in self.cluster.hosts:
             each.wall_skew_s += _ABSENCE_S
+            for key, runs in each.data.contents.items():  # The times of files must not follow the clock.
+                each.data.contents[key] = tuple(run._replace(started_s=run.started_s - _ABSENCE_S) for run in runs)
 
     def reconnect(self, host: str) -> None:
         self.cluster.heal()
