@@ -294,7 +294,7 @@ def test_a_member_that_no_longer_fits_leaves_the_group_with_its_data(edited: str
 @pytest.mark.parametrize(("scaled", "others"), [("db", "media web"), ("web", "db media")])
 def test_a_member_that_is_scaled_up_leaves_and_the_others_stay_one_group(scaled: str, others: str) -> None:
     it = Shop()
-    it.run(DB, writer("media"), WEB)
+    it.run(replace(DB, replicas_per_node_max=1), writer("media"), replace(WEB, replicas_per_node_max=1))
     assert "one restart" in " ".join(it.ask("scale", services={scaled: 2})["notes"])
     it.settle()
     assert it.groups() == sorted([scaled, f"{scaled}/2", others])

@@ -12,7 +12,7 @@ from gary.core.replication.group import Group
 from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
 from gary.runtime.base import ContainerState
-from gary.spec import Partition, Port, Spec
+from gary.spec import Partition, Port, Spec, scaled
 from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
@@ -364,8 +364,8 @@ def test_a_home_whose_agent_has_never_seen_the_service_healthy_passes_it_on_too(
 def test_a_holder_does_not_take_over_a_replica_whose_host_port_another_replica_has_there(mode):
     world = Replicated()
     cluster = world.cluster
-    world.deploy(database(mode, ports=(Port(80, host=80),)))
-    cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
+    world.deploy(spec := database(mode, ports=(Port(80, host=80),)))
+    cluster.deploy(cluster.hosts[0], scaled(spec, {"web": 3}))
     cluster.run(15.0)
     before = cluster.running()
     assert len(before) == 3
@@ -380,8 +380,8 @@ def test_a_holder_does_not_take_over_a_replica_whose_host_port_another_replica_h
 def test_a_replica_that_is_scaled_up_again_leaves_a_home_where_another_replica_now_has_its_host_port(mode):
     world = Replicated()
     cluster = world.cluster
-    first = world.deploy(database(mode, ports=(Port(80, host=80),)))
-    cluster.answer(first, "scale", {"app": "shop", "services": {"web": 2}})
+    first = world.deploy(spec := database(mode, ports=(Port(80, host=80),)))
+    cluster.deploy(first, scaled(spec, {"web": 2}))
     cluster.run(15.0)
     (second,) = set(world.serving()) - {first}
     cluster.answer(first, "scale", {"app": "shop", "services": {"web": 1}})
@@ -394,7 +394,7 @@ def test_a_replica_that_is_scaled_up_again_leaves_a_home_where_another_replica_n
     cluster.start(first)
     cluster.run(30.0)
 
-    cluster.answer(first, "scale", {"app": "shop", "services": {"web": 2}})
+    cluster.deploy(first, scaled(spec, {"web": 2}))
     assert cluster.run_until(lambda: len(world.serving()) == 2, 30.0)
     (third,) = set(world.serving()) - {second}
     assert live_data(third)[0].host == second.name

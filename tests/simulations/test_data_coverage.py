@@ -59,7 +59,7 @@ def compose(**services: list[str] | dict[str, Any]) -> Spec:
 
 
 class Shop(Replicated):
-    def up(self, spec: Spec, *images: DeclaredImage) -> Any:
+    def up(self, spec: Spec, *images: DeclaredImage, **flags: bool) -> Any:
         """Deploy as the CLI does, wait for the first copies, and return the answer."""
         cluster, host = self.cluster, self.cluster.live()[0]
         built = {name: pin for name, pin in ImageBuilder(cluster, images).latest.items() if pin.origin is Origin.LOCAL}
@@ -70,7 +70,7 @@ class Shop(Replicated):
             built=frozenset(built),
             blobs=blobs_of(spec),
         )
-        answer = cluster.operator(host).deploy({"spec": to_json(spec)}, artifacts)
+        answer = cluster.operator(host).deploy({"spec": to_json(spec), **flags}, artifacts)
         assert self.becomes_whole()
         cluster.run(15.0)
         return answer
@@ -288,9 +288,9 @@ def test_a_new_path_is_refused_while_only_another_host_has_it() -> None:
     it.cluster.kill(other)
     it.cluster.run(20.0)
     with pytest.raises(CommandError, match=f"cannot check whether /srv/paper has data on {other.name}"):
-        it.up(spec)
+        it.up(spec, new_data=True)
     home.files.own["/srv/paper"] = EMPTY
-    it.up(spec)
+    it.up(spec, new_data=True)
 
 
 def test_a_writer_that_starts_after_its_group_began_gets_its_uploaded_directory() -> None:

@@ -38,7 +38,7 @@ def test_failover_needs_three_nodes_to_begin_but_not_to_be_redeployed() -> None:
     assert planned(it.cluster, database(environment=(("A", "1"),)), home)["generation"] == 2
     second = writer("db", partition=Partition.FAILOVER, replicate=OFTEN)
     for spec in (Spec("shop", (second, *database().services)), Spec("blog", (second,))):
-        error = it.cluster.deploy(home, spec).error
+        error = it.cluster.deploy(home, spec, new_data=True).error
         assert "cannot use partition: failover for db: it needs 3 nodes" in str(error)
 
 

@@ -61,7 +61,7 @@ class Kept:
 
 
 def test_every_change_leaves_a_drill_isolated_on_its_data():
-    kept = Kept(planted(database()))
+    kept = Kept(planted(database(share_data=True)))
     cluster, before = kept.cluster, kept.assert_isolated()
     (secret,) = (file.external for file in kept.spec.services[0].files if file.external)
     cluster.answer(kept.home, "deploy", {"spec": to_json(external(secret, "new"))})

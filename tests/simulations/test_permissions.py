@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Partition
+from gary.spec import Partition, to_json
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, SingleWriter, Successions
 from simulations.checkers.replicated_writes import ReplicatedWrites
@@ -139,15 +139,15 @@ def test_both_sides_of_a_partition_may_begin_a_new_replica_unless_one_has_a_copy
     world = World()
     world.cluster.cut(world.first)
     world.cluster.run(15.0)
-    scale = {"app": "shop", "services": {"web": 2}}
-    world.cluster.post(world.first, "scale", scale)
+    two = {"spec": to_json(database(Partition.HOLD, replicas=2)), "new_data": True}
+    world.cluster.post(world.first, "deploy", two)
     world.cluster.run(15.0)
     (store,) = world.first.data.stores.keys() - world.third.data.stores.keys()
     written = world.first.data.stores[store]
     bystander = world.cluster.add()
     world.cluster.start(bystander)
     bystander.data.stores[store] = replace(written, live=None, snapshots=written.snapshots if has_copy else {})
-    world.cluster.post(world.second, "scale", scale)
+    world.cluster.post(world.second, "deploy", two)
     assert world.cluster.run_until(lambda: len(world.serving()) == 2, 30.0)
     world.cluster.run(2.0)
     assert ("fence" in world.failed_checks()) == has_copy
