@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Partition, to_json
+from gary.spec import Partition, scaled, to_json
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, SingleWriter, Successions
 from simulations.checkers.replicated_writes import ReplicatedWrites
@@ -139,7 +139,7 @@ def test_both_sides_of_a_partition_may_begin_a_new_replica_unless_one_has_a_copy
     world = World()
     world.cluster.cut(world.first)
     world.cluster.run(15.0)
-    two = {"spec": to_json(database(Partition.HOLD, replicas=2)), "new_data": True}
+    two = {"spec": to_json(scaled(database(Partition.HOLD), {"web": 2})), "new_data": True}
     world.cluster.post(world.first, "deploy", two)
     world.cluster.run(15.0)
     (store,) = world.first.data.stores.keys() - world.third.data.stores.keys()
