@@ -8,7 +8,7 @@ from tests.simulations.marked_cluster import Simulated
 from tests.simulations.test_volume_habits import PLAIN, QUEUE, REPLICATED, deploy
 from tests.volume_files import File
 from tests.volume_restores import RestoreSequence
-from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, ON_HOLD, Refused
+from tests.volume_sequences import CRASH, CUT_OFF, FAILOVER_S, HOSTS, ON_HOLD, Refused
 
 pytestmark = pytest.mark.long
 
@@ -168,3 +168,19 @@ def test_the_oracle_finds_a_refused_command_that_has_changed_something(monkeypat
     monkeypatch.setattr(it.cluster, "command", act_and_refuse)
     with pytest.raises(AssertionError, match="a refused command has changed the containers"):
         it.recreate(home)
+
+
+@pytest.mark.parametrize("mode", ["off", "hold"])
+def test_a_stopped_service_gets_no_volume_from_another_host_than_its_anonymous_one(mode):
+    it, file = RestoreSequence(Simulated()), File("off", {"db": "state", "queue": "anonymous"}, in_image=True)
+    assert it.deploy("h1", file)
+    it.settle()
+    it.move("h1", "db", min(set(HOSTS) - {it.host_of("queue")}))
+    it.settle()
+    assert it.deploy("h1", file := replace(file, mode=mode))
+    it.settle()
+    it.stop("h1")
+    it.settle()
+    assert not it.deploy("h1", file.with_mount("queue", "state"))
+    assert "anonymous volumes on" in it.steps[-1]
+    it.finish()

@@ -11,11 +11,19 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_check import described
 from gary.core.deployments.data.data_mounts import data_without_writer
-from gary.core.deployments.data.data_places import all_copies, data_nodes, has_any_data, volume_nodes, with_retained
+from gary.core.deployments.data.data_places import (
+    all_copies,
+    data_nodes,
+    has_any_data,
+    stopped_slots,
+    volume_nodes,
+    where,
+    with_retained,
+)
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, replicated_groups
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation, Slot, index_of, service_of
+from gary.identity import Generation, NodeId, Slot, index_of, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Spec, sources
 
@@ -83,9 +91,8 @@ def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot)
     if nodes <= volume_nodes(state, slot):
         return
     data = described(needed, name_of)
-    for promise in state.active_promises.get(slot, ())[:1]:
-        if promise.has_anonymous_data and promise.node not in nodes:
-            nodes, data = nodes | {promise.node}, f"{data}, anonymous volumes on {name_of(promise.node)}"
+    if (node := _anonymous_node(state, slot)) and node not in nodes:
+        nodes, data = nodes | {node}, f"{data}, anonymous volumes on {name_of(node)}"
     if len(nodes) < 2:
         return
     names = {claim.name for claim in needed}
@@ -96,3 +103,12 @@ def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot)
         target = name_of(min(nodes - {found[1]}))
         hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", after.name, found[0], target)
     raise CommandError(ErrorCode.REFUSED, f"cannot deploy {slot}: its data is on several hosts ({data})", hint)
+
+
+def _anonymous_node(state: State, slot: Slot) -> NodeId:
+    """Return the node with the slot's anonymous volumes, if any, even while it is stopped or scaled down."""
+    if promises := state.active_promises.get(slot):
+        return promises[0].node if promises[0].has_anonymous_data else ""
+    has_no_others = state.has_data(slot) and not sources(state.services[service_of(slot)])
+    has_volumes = has_no_others or slot in state.adopted or slot in stopped_slots(state)
+    return next(iter(where(state, slot)), "") if has_volumes else ""
