@@ -292,6 +292,11 @@ def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts:
     line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
     deploy(home, project, str(project / "repository"), {"db": service(line, volumes=["data:/data"])})
     data = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"])
+    run_in(everyone, "db/1", "touch", "/outside")
+    assert [row["slot"] for row in home.agent.gary("backup")["stopped"]] == ["db/1"]
+    hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
+    assert run_in(everyone, "db/1", "ls", "/outside").strip() == "/outside", "a backup keeps the container"
+    (data / "stopping").unlink()
     (data / "gate").write_text("data")
     with ThreadPoolExecutor() as pool:
         backup = pool.submit(home.agent.run, "backup")

@@ -17,7 +17,7 @@ from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.network_services import services_in
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS
-from gary.runtime.base import StartRequest
+from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import (
     Backup,
@@ -170,6 +170,50 @@ def test_a_new_cluster_gets_the_application_with_its_data_and_its_local_image() 
     assert new.status()["backup"]["next_at"] is not None
     assert "restore" not in new.status()
     assert len(new.starts) == 3
+
+
+SIDECAR = Service("side", image="web", network_of="db", network_mode="none")
+STOPPED_BY_BACKUP = {
+    "volume": (DB,),
+    "anonymous volume": (replace(BARE, name="db"),),
+    "no restart": (replace(DB, restart=RestartPolicy(RestartCondition.NONE)),),
+    "sidecar": (DB, SIDECAR),
+    "writing sidecar": (DB, replace(SIDECAR, mounts=(VOLUME,))),
+}
+
+
+def containers_of(host: Host, now: float) -> dict[str, ContainerState]:
+    return {each.id: each.state for each in host.engine.present(now)}
+
+
+@pytest.mark.parametrize("kind", STOPPED_BY_BACKUP)
+def test_a_backup_keeps_the_containers_that_it_stops(kind: str) -> None:
+    it = Site(shop(*STOPPED_BY_BACKUP[kind]), has_private_networks=True)
+    home, clock = it.host("db/1"), it.cluster.clock
+    first = containers_of(home, clock.now)
+    for _ in range(2):
+        it.starts.clear()
+        assert "db/1" in [row["slot"] for row in it.backup()["stopped"]]
+        it.cluster.run(10.0)
+        assert containers_of(home, clock.now) == first
+        assert [slot for slot, _ in it.starts] == [f"{each.name}/1" for each in STOPPED_BY_BACKUP[kind]]
+        assert ({row["restarts"] for row in it.status()["slots"]}, it.safely.violations) == ({0}, [])
+
+
+@pytest.mark.parametrize("is_exited", [False, True])
+def test_an_agent_that_crashes_during_the_stop_starts_the_same_container(is_exited: bool) -> None:
+    it = Site(shop(replace(DB, restart=RestartPolicy(RestartCondition.NONE))))
+    home, clock = it.host("db/1"), it.cluster.clock
+    first, home.timing.stop_s = containers_of(home, clock.now), (3.0, 3.0)
+    it.cluster.post(it.member, "backup", {"app": "shop"})
+    it.until(lambda: it.status()["slots"][0]["reason"] == "stopped for a backup")
+    it.repository.hangs = True
+    it.cluster.run(10.0 if is_exited else 1.0)
+    assert it.status()["slots"][0]["reason"] == "stopped for a backup"
+    assert not is_exited or containers_of(home, clock.now) == dict.fromkeys(first, ContainerState.EXITED)
+    it.cluster.restart(home)
+    it.cluster.run(30.0)
+    assert (containers_of(home, clock.now), it.status()["state"]) == (first, "whole")
 
 
 def test_a_live_service_is_not_stopped() -> None:

@@ -17,6 +17,7 @@ from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
+from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP
 from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.data.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
@@ -37,7 +38,6 @@ ABANDONED_S = 30.0
 """The work ends when the coordinator has not asked about it for this long."""
 RESUME_S_MAX = 30.0
 """How long after the end of the stop an agent that is told to exit still waits for the slots to start."""
-STOPPED_FOR_BACKUP = "stopped for a backup"
 
 
 class SlotBackup:
@@ -57,7 +57,7 @@ class SlotBackup:
         self._stopped_s = 0.0
         self._holds: list[SnapshotHold] = []
         self._resumed_at = -math.inf
-        here.moves.look_soon(deployment.id)  # This keeps the volumes protected, until the slots have containers again.
+        here.moves.look_soon(deployment.id)  # This keeps the volumes protected, until the slots run again.
         self.job.start(self._run(), lambda: here.moves.look_soon(deployment.id))
         self._watch(here.clock.now)
 

@@ -1,4 +1,4 @@
-"""Keep a slot's container through ``gary restart`` and ``gary stop``, so that its files, logs and volumes stay.
+"""Keep a slot's container through ``gary restart``, ``gary stop`` and a backup, with its files, logs and volumes.
 
 The promise names the run that the command ends (``Promise.old_run``), so a restarted agent knows it too. While that run
 lasts, the supervisor sees an outdated container, which it drains and stops. Afterwards it sees one that is only
@@ -24,6 +24,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 
+STOPPED_FOR_BACKUP = "stopped for a backup"
 _OUTDATED = "old run"
 """Takes the place of a container's fingerprint, and matches no service."""
 
@@ -48,7 +49,7 @@ class KeptContainers:
         self._node = here
 
     def is_in_use(self, state: State) -> bool:
-        """Whether a service of the deployment has been stopped or restarted."""
+        """Whether a service of the deployment has been stopped or restarted, also by a backup."""
         return bool(self.stopped or state.stopped_services or [each for each in state.promises if each.old_run])
 
     def observe(self, state: State, view: ClusterView, displaced: Collection[Slot]) -> None:

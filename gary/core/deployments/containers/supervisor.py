@@ -4,7 +4,7 @@
 their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
 ``outages`` handles agent restarts and engine downtime, and ``freezing`` the times without a lease.
 ``scheduled_slots`` runs the jobs that have a schedule, and ``manual_stops`` respects ``docker stop``.
-``admission`` accepts new slots, and ``kept_containers`` keeps containers through a restart or a stop.
+``admission`` accepts new slots, and ``kept_containers`` keeps containers through a restart, a stop or a backup.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from gary.core.deployments.containers.dependency_outages import DependencyOutage
 from gary.core.deployments.containers.final_exits import record_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.hostnames import follow_hostname
-from gary.core.deployments.containers.kept_containers import KeptContainers
+from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP, KeptContainers, run_mark
 from gary.core.deployments.containers.manual_stops import ManualStops, without_false_success
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
@@ -203,7 +203,9 @@ class SlotSupervisor:
             if p.slot in reasons and not _stays_exited(state, p, reasons[p.slot])
             if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
             if not self._manual_stops.outlasts(state, p, reasons[p.slot], self.stopped_for_now)
-            if not (self.kept.awaits_start(p) and p.slot not in self._displaced(state))
+            if reasons[p.slot] == STOPPED_FOR_BACKUP
+            or not self.kept.awaits_start(p)
+            or p.slot in self._displaced(state)
         }
 
     def follow_leases(self, state: State, wake_up: WakeUp) -> None:
@@ -348,6 +350,7 @@ class SlotSupervisor:
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
         restoring = waiting_slots(state, self._node.node)
+        paused = self.paused(state) if self.stopped_for_now else {}
         for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
             if promise.slot in self._manual_stops and stated.state is not PromiseState.WITHDRAWN:
@@ -370,6 +373,8 @@ class SlotSupervisor:
             container = promised_container(state, containers, promise)
             if stated.state is PromiseState.WITHDRAWN:
                 stated = self.kept.withdrawal(state, stated, container)
+            elif container is not None and paused.get(promise.slot) == STOPPED_FOR_BACKUP:
+                stated = replace(stated, old_run=run_mark(container))
             elif container is not None and state.network_owners:
                 stated = self.kept.with_owner(state, stated, container)
             if container is not None and promise.slot not in restoring:
@@ -606,6 +611,8 @@ class SlotSupervisor:
         unwanted = frozenset(slot for slot in containers if self.is_elsewhere(state, view, slot))
         for slot in paused.keys() & seen.keys() - unwanted:
             seen[slot] = [container for container in seen[slot] if not self._awaits_lease(state, container)]
+            if paused[slot] == STOPPED_FOR_BACKUP:
+                seen[slot] = [container for container in seen[slot] if container.state is ContainerState.RUNNING]
         unwanted = unwanted.union(slot for slot, present in seen.items() if any(map(self.freezer.is_stuck, present)))
         if is_on_disk:  # If the disk fails, the slots keep running instead of waiting for it.
             unwanted = unwanted.union(paused)
