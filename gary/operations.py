@@ -304,6 +304,7 @@ DEPLOY = Operation(
     "POST /v1/deployments",
     *_CHANGE,
     Field("take_over", flag, False),
+    Field("under_compose", flag, False),
     _USE_DATA,
     _NEW_DATA,
     traits=_MAY_BE_NEW,

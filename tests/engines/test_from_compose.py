@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from tests.engines.agents import CLI_TIMEOUT_S
-from tests.engines.engines import IMAGE
+from tests.engines.engines import IMAGE, image_archive
 from tests.engines.namespaces import run
 from tests.engines.requirement import docker_compose
 from tests.programs import images
@@ -77,6 +77,15 @@ def test_a_deploy_never_shares_data_with_compose_and_finds_its_volume_after_comp
         assert hosts.count() == 0
 
         compose(home, path, "down")
+        for host in (first, home):
+            host.engine.import_image(image_archive(), "with-volume", config={"Volumes": {"/anonymous": {}}})
+        blog = {"name": "blog", "services": {"db": service(image="with-volume")}}
+        compose(home, write(home, project / "blog", blog), "create")
+        refused = first.agent.run("deploy", write(first, project / "blog", blog))
+        assert f"blog-db-1 on {home.name} has data at /anonymous" in " ".join(refused.talk.split())
+        assert refused.exit_code
+        assert hosts.count() == 0
+
         first.agent.gary("deploy", write(first, project, shop(db=service(volumes=["data:/named"]))))
         assert len(starts(home, "db/1", "/named")) == 2
 

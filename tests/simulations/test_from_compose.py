@@ -15,8 +15,9 @@ from gary.runtime.memory import Behaviour
 from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume
 from gary.spec import Constraint, Dependency, Mount, MountType, Partition, Port, Service, Spec, to_json
 from gary.spec.host_data import EMPTY, UNKNOWN
+from simulations.content.image_builder import DeclaredImage, ImageBuilder
 from simulations.faults.replication import OFTEN
-from tests.simulations.support import Safely, asked, cluster_of, is_whole, replace_with_release
+from tests.simulations.support import Safely, asked, cluster_of, deployed, is_whole, replace_with_release
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 RELATIVE = Mount(MountType.BIND, "/laptop/shop/files", "/files", beside="files")
@@ -173,6 +174,40 @@ def test_a_first_deploy_is_refused_if_only_a_take_over_would_keep_the_data(mount
     assert f"shop-db-1 on {cluster.hosts[2].name} has data at /files" in said
     assert "add --take-over" in said
     assert request(cluster, spec, new_data=True)["created"]
+
+
+def with_image_volume(is_local):
+    """Return a cluster whose registry has the image of ``DB``, which declares a volume."""
+    cluster = cluster_of(3, 1)
+    hosts = (cluster.hosts[0].name,) if is_local else ()
+    ImageBuilder(cluster, [DeclaredImage(DB.image, "public", hosts=hosts, volumes=("/data",))])
+    return cluster
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+@pytest.mark.parametrize(("index", "is_running"), [(0, False), (2, False), (2, True)])
+def test_a_first_deploy_finds_the_image_volume_of_a_compose_container_anywhere(index, is_running, is_local):
+    cluster, spec = with_image_volume(is_local), shop(replace(DB, mounts=()))
+    home = cluster.hosts[index]
+    home.projects.containers = [composed("db", OtherMount("/data", volume=ANONYMOUS), is_running=is_running)]
+    with pytest.raises(CommandError, match=f"shop-db-1 on {home.name} has data at /data") as raised:
+        deployed(cluster, cluster.hosts[0], spec)
+    assert "add --take-over" in raised.value.hint
+    assert not any(host.agent.deployments for host in cluster.live())
+    assert deployed(cluster, cluster.hosts[0], spec, new_data=True)["created"]
+
+
+@pytest.mark.parametrize("case", ["image without volumes", "update"])
+def test_a_deploy_that_cannot_miss_an_image_volume_waits_for_no_other_host(case):
+    cluster, spec = cluster_of(4, 1), replace(shop(Service("web", image="web")), resilience=1)
+    first = cluster.hosts[0]
+    ImageBuilder(cluster, [DeclaredImage("web", "public", hosts=() if case == "update" else (first.name,))])
+    if case == "update":
+        deployed(cluster, first, spec)
+    cluster.kill(next(host for host in reversed(cluster.hosts) if not host.agent.deployments))
+    began = cluster.clock.now
+    deployed(cluster, first, spec, dry_run=True)
+    assert cluster.clock.now - began < 1.0
 
 
 def test_a_volume_that_compose_would_drop_too_does_not_prevent_a_deploy():

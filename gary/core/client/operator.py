@@ -188,6 +188,8 @@ class Operator:
             from gary.core.client.image_volumes import with_image_volumes
 
             spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
+        if resolved.get("under_compose"):
+            arguments = {**arguments, "under_compose": True}
         if resolved.get("is_drill"):  # It gets networks of its own, so it needs no shared one and takes no domain.
             spec = {**spec, "networks": [each for each in spec.get("networks", ()) if not each.get("external_name")]}
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)

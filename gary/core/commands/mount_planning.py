@@ -59,9 +59,9 @@ async def plan_data(
     has_new_data = services_with_new_data(state, spec) or any(newly_read_data(state, spec, s) for s in spec.services)
     if command["use_data"] and not has_new_data:
         seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
-    # The file does not show an image's volumes, and a search for every stateless application would cost too much.
+    # The file does not show an image's volumes, and a search here would delay every stateless application.
     others = (here.engines.other_writers or ()) if deployment is None else ()
-    is_under_compose = any(each.project == spec.name for each in others)
+    is_under_compose = command.has_flag("under_compose") or any(each.project == spec.name for each in others)
     if not (has_new_data or is_under_compose or command.has_flag("take_over")):
         return await plan_mounts(here, spec, deployment, command, seeding, None), seeding, None
     from gary.core.commands.mounts import existing_data, project_search

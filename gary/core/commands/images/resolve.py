@@ -5,17 +5,18 @@ fields to add to each service of the spec), ``notes`` and this ``node``. If the 
 node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
 for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
 another image. ``kept`` confirms that this node has understood the argument of that name. ``warnings`` are about
-replication and backups without data.
+replication and backups without data. ``under_compose`` must be passed on to the deploy (see ``compose_search``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import asdict, replace
 
 from gary import operations as ops
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
 from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.compose_search import is_under_compose
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import parse_spec
 from gary.core.commands.earlier_specs import check_name_available
@@ -86,7 +87,11 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         n: replace(unknown, own=client_images.get(n), is_built=n in built, has_login=n in logins)
         for n in image_requests
     }
-    await here.tasks.all_of({n: resolution.add(image_requests[n], sources[n], logins.get(n)) for n in image_requests})
+    lookups = {n: resolution.add(image_requests[n], sources[n], logins.get(n)) for n in image_requests}
+    work: dict[str, Awaitable[object]] = {"images": here.tasks.all_of(lookups)}
+    if deployment is None and command.operation is ops.RESOLVE and not command.is_confined:
+        work["under_compose"] = is_under_compose(context, spec)
+    found = await here.tasks.all_of(work)
     if added:  # A dry run pulls nothing, so it refuses only what it knows.
         with_volumes = [name for name in added if resolution.declared.get(name, not is_dry_run)]
         await check_deploy_may_create_data(here, command, spec, with_volumes)
@@ -101,6 +106,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         check_replicated_data(state, spec, resolution.declared, is_dry_run=is_dry_run)
         if warnings := uncovered_data_warnings(state, spec, resolution.declared):
             answer["warnings"] = warnings
+    if found.get("under_compose"):
+        answer["under_compose"] = True
     if state.drill:
         answer["is_drill"] = True
     if any(each.replicate and each.partition is not Partition.HOLD for each in state.services.values()):
