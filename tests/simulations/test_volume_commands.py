@@ -184,3 +184,16 @@ def test_a_stopped_service_gets_no_volume_from_another_host_than_its_anonymous_o
     assert not it.deploy("h1", file.with_mount("queue", "state"))
     assert "anonymous volumes on" in it.steps[-1]
     it.finish()
+
+
+def test_the_stop_of_a_restart_is_not_by_hand_if_the_service_is_dropped_and_back_before_it_ends():
+    it = RestoreSequence(Simulated(3))
+    home, _ = deploy(it, PLAIN)
+    assert it.deploy(home, both := PLAIN.with_mount("web", "uploads"))
+    it.settle()
+    it.restart(home, "web")
+    it.wait(0.1)
+    assert it.deploy(home, PLAIN)
+    it.wait(0.1)
+    assert it.deploy(home, both)
+    it.finish()

@@ -86,9 +86,14 @@ class ContainerOperations:
         return (container.id, container.started_at_s) == self._stopped.get(container.labels.slot)
 
     def retain(self, slots: set[Slot]) -> None:
-        """Forget the finished operations of all slots except ``slots``."""
+        """Forget the finished operations of all slots except ``slots``.
+
+        A stop is remembered while its container exists. If the slot returns, it must not look like a stop by hand.
+        """
         self.without_data &= slots
-        self._stopped = {slot: run for slot, run in self._stopped.items() if slot in slots}
+        if self._stopped.keys() - slots:
+            kept = slots.union(container.labels.slot for container in self._node.engines.containers(self._id))
+            self._stopped = {slot: run for slot, run in self._stopped.items() if slot in kept}
 
     def may_start(self, service: Service, attached: NetworkAttachments) -> bool:
         """Whether this host has the container's image and files, and its network and DNS are ready."""
