@@ -5,19 +5,23 @@ Under Docker Compose they share it. On several hosts they cannot, so the file mu
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from gary.spec.files import shown_path
 from gary.spec.host_data import has_home, is_network_volume, sharing, source_of, written_data
 from gary.spec.model import Fault, Spec
 
 
-def divided_data_faults(spec: Spec, old: Spec | None = None) -> Iterator[Fault]:
-    """Yield a fault for each service whose data would be divided among hosts, and among more than in ``old``."""
+def divided_data_faults(spec: Spec, old: Spec | None = None, with_data: Container[str] = ()) -> Iterator[Fault]:
+    """Yield a fault for each service whose data would be divided among hosts, and among more than in ``old``.
+
+    ``with_data``: the slots that already have their own data, and may return to it.
+    """
     counts, before = _copies(spec), _copies(old) if old else {}
     for service in filter(has_home, spec.services):
         mounts = [mount for mount in written_data(service) if not is_network_volume(mount)]
-        if mounts and service.replicas_per_node_max != 1 and counts[service.name] > max(1, before.get(service.name, 1)):
+        added = range(max(1, before.get(service.name, 1)) + 1, counts[service.name] + 1)
+        if mounts and service.replicas_per_node_max != 1 and any(f"{service.name}/{n}" not in with_data for n in added):
             data = ", ".join(sorted({shown_path(each.beside) if each.beside else source_of(each) for each in mounts}))
             reads = ". If it only reads there, add ':ro'" if any(mount.beside for mount in mounts) else ""
             yield Fault(

@@ -205,7 +205,7 @@ def test_both_sides_of_a_partition_may_start_a_new_slot_and_one_of_them_continue
     cluster.run(15.0)
     database = app(1, mounts=(VOLUME,), partition=Partition.HOLD)
     for host in (cluster.hosts[0], cluster.hosts[2]):
-        assert cluster.deploy(host, database).error is None
+        assert cluster.deploy(host, database, new_data=True).error is None
     assert cluster.run_until(lambda: len(cluster.running().get("web/1", ())) == 2, 20.0)
     cluster.heal()
     assert cluster.run_until(lambda: runs(cluster, 1), 60.0)

@@ -6,7 +6,7 @@ import pytest
 
 from gary.compose import ComposeErrors, load
 from gary.errors import CommandError
-from gary.spec import Partition, decode, encode, from_json, sources, to_json
+from gary.spec import Partition, decode, encode, from_json, scaled, sources, to_json
 from gary.spec.older_specs import LABEL
 from simulations.content.placeholders import filled
 from tests.simulations.support import asked
@@ -157,3 +157,15 @@ def test_scaling_a_service_with_data_needs_a_choice(settings, hosts):
         3 if hosts == 3 else 4,
         hosts,
     )
+
+
+@pytest.mark.long
+def test_replicas_from_before_the_choice_may_return_to_their_data():
+    it = Shop()
+    it.cluster.deploy(it.cluster.hosts[0], scaled(shop(web=uploads(1)), {"web": 2}))
+    for count in (2, 0, 2):
+        it.ask("scale", services={"web": count})
+        assert it.cluster.run_until(lambda count=count: len(it.cluster.running()) == count, 20.0)
+        it.cluster.run(3.0)
+    with pytest.raises(CommandError, match="the replicas of web write to data"):
+        it.ask("scale", services={"web": 3})

@@ -316,6 +316,9 @@ def test_a_clock_an_hour_or_a_year_off_loses_no_update(seed: int, skew_s: float)
     cluster = cluster_of(5, seed)
     cluster.hosts[1].wall_skew_s = skew_s
     cluster = settled(cluster, app(4))
+    for host in cluster.hosts[1:3]:  # Only a deploy carries its host's time.
+        cluster.deploy(host, app(4, environment=(("HOST", host.name),)))
+        cluster.run(10.0)
     for replicas, host in ((6, cluster.hosts[1]), (8, cluster.hosts[2]), (10, cluster.hosts[1]), (7, cluster.hosts[0])):
         cluster.answer(host, "scale", {"app": "shop", "services": {"web": replicas}})
         assert cluster.run_until(lambda replicas=replicas: runs(cluster, replicas), 10.0)  # type: ignore[misc]

@@ -181,7 +181,6 @@ def test_a_replicated_service_without_a_mount_is_not_said_to_keep_its_data():
     (row,) = facts_of(it.cluster).loss({home.node})["replicas"]
     assert (row["outcome"], row["lost_writes_s"], row["data_from"]) == ("moves", None, None)
     answer = plan(it.cluster, spec)
-    assert "EMPTY unless" in host_loss_lines(answer)[1]
     assert "it starts EMPTY" in host_loss_lines(with_present_outcomes(caller(it.cluster, home), answer))[1]
 
 

@@ -181,7 +181,7 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
         spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
-    for fault in divided_data_faults(spec, started(state.spec, state.services)):
+    for fault in divided_data_faults(spec, started(state.spec, state.services), stored_data(state)):
         raise CommandError(
             ErrorCode.REFUSED, f"cannot scale {state.name}: {fault.reason}", f"{fault.hint}; then deploy"
         )
