@@ -96,6 +96,9 @@ class RestoreSequence(UserSequence):
                 self._went_back(point)
 
     def _await_outcome(self, point: _Point) -> None:
+        for container in self.cluster.started() if point.service else ():
+            if container.host != self.off:  # Until the command succeeds, a failover may undo it like any recent write.
+                self._oracle.check(container)
         self._wait(FAILOVER_S if self.off else 0)
         self._recover()
         self._until(self._is_idle, "the interrupted restore does not end")
