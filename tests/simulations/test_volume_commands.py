@@ -197,3 +197,14 @@ def test_the_stop_of_a_restart_is_not_by_hand_if_the_service_is_dropped_and_back
     it.wait(0.1)
     assert it.deploy(home, both)
     it.finish()
+
+
+def test_what_compose_wrote_is_not_taken_for_the_data_of_a_replica_that_shared_a_store():
+    it, file = RestoreSequence(Simulated(2)), replace(REPLICATED, shared=("db",))
+    home, other = deploy(it, file)
+    it.scale(other, "db", 2)
+    it.settle()
+    it.remove(other)
+    it.settle()
+    it.come_from_compose(home, file, False)
+    assert "could start on different data" in it.steps[-1]

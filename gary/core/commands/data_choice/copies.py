@@ -119,12 +119,13 @@ def _recorded(
 ) -> list[Copy]:
     """Return the newest data of each owner and index, unless it was deleted or another application has moved it on."""
     copies = list(_in_stores(found, items, claims))
-    stores = {(copy.owner, copy.index): copy.node for copy in copies}
+    stores = {(copy.owner, copy.index) for copy in copies}
+    homes = {(copy.owner, copy.node) for copy in copies}  # Replicas that share their data have one store.
     for key, claim in claims.items():
         name, node = found.names[claim.item], claim.node
         if claim.is_replicated:
             copies.append(Copy(name, node, None, claim=claim, is_apart=True))
-        elif (node, name) in ordinary and stores.get(key) != node:
+        elif (node, name) in ordinary and (claim.owner, node) not in homes:
             copies.append(Copy(name, node, ordinary[node, name].usage, claim=claim))
         elif node not in found.reports and node not in found.gone and key not in stores:
             copies.append(Copy(name, node, None, claim=claim))
