@@ -21,7 +21,7 @@ from gary.runtime.redaction import Confidential
 async def run(connection: Connection, container_id: str, bodies: Sequence[Json], limit_s: float) -> str:
     """Run hook commands in order until one fails. Return its error message, or an empty string if all succeed."""
     engine = ContainerApi(connection.url, container_id)
-    variables = (entry.partition("=")[2] for body in bodies for entry in body["Env"])
+    variables = (entry.partition("=")[2] for body in bodies for entry in body.get("Env", ()))
     confidential = Confidential.of((body["Cmd"] for body in bodies), variables)
     try:
         async with asyncio.timeout(limit_s):
