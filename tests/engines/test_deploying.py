@@ -147,8 +147,8 @@ def are_running(hosts: Cluster, left: list[Host], wanted: int) -> bool:
 
 def test_09_a_removal_leaves_only_volumes_even_on_a_host_that_was_unreachable(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(10, volumes=("data:/data",)))
-    assert hosts.each_once(slots(10)), hosts.report()
+    hosts.deploy(everyone[0], application(5, volumes=("data:/data",), per_node_max=1))
+    assert hosts.each_once(slots(5)), hosts.report()
     volumes = {host.name: host.engine.volumes() for host in everyone}
     assert all(len(names) == 1 for names in volumes.values()), volumes
     cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
@@ -158,7 +158,7 @@ def test_09_a_removal_leaves_only_volumes_even_on_a_host_that_was_unreachable(ho
     present[1].agent.gary("remove", "shop")
 
     hosts.eventually(lambda: hosts.count(present) == 0, TAKE_OVER_TIMEOUT_S, "no container is left")
-    assert hosts.count([cut_off]) == 2, "a disconnected host must not stop its containers"
+    assert hosts.count([cut_off]) == 1, "a disconnected host must not stop its containers"
     for host in present:
         assert host.agent.run("status", "shop", "--json").exit_code == 4
         assert host.agent.gary("ps")["deployments"] == []
