@@ -84,7 +84,7 @@ def variables(outer: Lookup, files: Sequence[Path], problems: Problems, named_at
         return own.get(name) if value is None else value
 
     for file in files:
-        own |= read_dotenv(file, lookup, problems, named_at or Place(str(file), 0, 0, ""))
+        own |= read_dotenv(file, outer, problems, named_at or Place(str(file), 0, 0, ""), own)
     if len(problems.errors) > errors_before:
         problems.check()
     return lookup

@@ -70,7 +70,7 @@ ENV_FILES = {
     "part/.env": "WHO=part\nPASSWORD=part",
     ".env": "WHO=production\nPASSWORD=production\nCOMPOSE_PROFILES=a\nCOMPOSE_PROJECT_NAME=production",
     "staging": "WHO=staging",
-    "later": "WHO=later-$WHO\nCOMPOSE_PROJECT_NAME=later\nCOMPOSE_PROFILES=a",
+    "later": "WHO=later-$WHO\nPASSWORD=of-$WHO\nCOMPOSE_PROJECT_NAME=later\nCOMPOSE_PROFILES=a",
     "below/.env": "WHO=below\nCOMPOSE_ENV_FILES=../staging",
 }
 
