@@ -35,15 +35,17 @@ _ENGINE_PATHS: Final = ("/dev", "/proc", "/sys", "/sbin/docker-init", "/usr/sbin
 def layer_files(changed: Collection[str], targets: Iterable[str]) -> LayerFiles:
     """Summarize the paths that ``docker diff`` lists as added or changed. The engine creates the mounts' ``targets``.
 
-    That list includes all parents, and does not tell an empty directory from a file. Temporary files do not count.
+    That list includes all parents, and does not tell an empty directory from a file. Temporary files count only
+    as the sign of a database.
     """
     mounted, parents = (*targets, *_ENGINE_PATHS), set(map(posixpath.dirname, changed))
-    leaves = (path for path in changed if path not in parents and not is_temporary(path))
-    files = sorted(path for path in leaves if not any(is_within(path, target) for target in mounted))
+    leaves = (path for path in changed if path not in parents)
+    outside = sorted(path for path in leaves if not any(is_within(path, target) for target in mounted))
+    files = [path for path in outside if not is_temporary(path)]
     databases = {
         Database(program, _shortened(found[1] or "/")): None
         for program, known in _DATABASES.items()
-        for found in map(re.compile(f"(.*?)/(?:{known})").fullmatch, files)
+        for found in map(re.compile(f"(.*?)/(?:{known})").fullmatch, outside)
         if found
     }
     return LayerFiles(len(files), tuple(map(_shortened, _covering(files))), tuple(databases)[:PATHS_MAX])

@@ -28,6 +28,7 @@ def under_compose(service, *changed, mounts=(), **options):
     ("service", "changed", "said"),
     [
         (SERVER, "/var/lib/pg/global/pg_control", "PostgreSQL in /var/lib/pg,"),
+        (SERVER, "/tmp/dump.rdb", "Redis in /tmp,"),
         (SERVER, "/dump.rdb", "copy its files with 'docker cp' to a mounted directory"),
         (REDIS, "/etc/motd", "add './db-data:/data' to the volumes of db"),
         (replace(SERVER, command=("sh", "-c", "valkey-server --dir /db")), "/etc/motd", "Redis in /db,"),
@@ -39,6 +40,12 @@ def test_a_database_outside_the_mounts_is_not_taken_over(service, changed, said)
     assert said in refusal(cluster, shop(service), take_over=True)
     cluster.run(5.0)
     assert cluster.hosts[1].projects.stopped == []
+
+
+@pytest.mark.parametrize("service", [replace(REDIS, command=("--dir", "/work")), replace(REDIS, working_dir="/work")])
+def test_a_redis_that_will_save_beside_its_volume_is_not_taken_over(service):
+    cluster = under_compose(service, mounts=(OtherMount("/data", volume="a" * 64),))
+    assert "Redis in /work," in refusal(cluster, shop(service), take_over=True)
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,12 @@ def diff(*files: str) -> set[str]:
 
 
 def test_mount_points_logs_and_temporary_files_do_not_count() -> None:
-    changed = diff("/srv/site/data", "/run/app.pid", "/var/cache/nginx/client_temp", "/app/error.log", "/tmp/dump.rdb")
+    changed = diff("/srv/site/data", "/run/app.pid", "/var/cache/nginx/client_temp", "/app/error.log", "/tmp/upload")
     assert layer_files(changed, ["/srv/site/data"]) == LayerFiles()
+
+
+def test_a_database_is_found_among_temporary_files() -> None:
+    assert layer_files(diff("/tmp/dump.rdb"), []).databases == (Database("Redis", "/tmp"),)
 
 
 @given(st.sets(st.lists(st.sampled_from("abcdefghijkl"), min_size=1, max_size=4).map("/".join), max_size=40))

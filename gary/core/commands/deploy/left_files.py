@@ -55,7 +55,7 @@ async def answer(here: CommandedNode, command: Command) -> Json:
     if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
         raise CommandError(ErrorCode.REFUSED, f"the node declines {Access.FOREIGN_RESOURCES}")
     found = await here.tasks.io(FindLayerFiles(str(command["project"])))
-    return {"containers": {id: asdict(files) for id, files in found.items() if files.count}}
+    return {"containers": {id: asdict(files) for id, files in found.items() if files.count or files.databases}}
 
 
 async def _ask_host(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> Mapping[str, LayerFiles]:
@@ -77,8 +77,11 @@ def _unsaved_redis(container: OtherContainer, service: Service) -> tuple[Databas
         return ()
     flags = {flag: value.strip("\"'") for flag, value in pairwise([*words, ""])}
     saves = "--sentinel" not in flags and (flags.get("--save") != "" or flags.get("--appendonly") == "yes")
-    has_mount = any(mount.is_writable and mount.target not in words for mount in container.mounts)
-    directory = posixpath.normpath(posixpath.join("/data", flags.get("--dir", "")))
+    directory = posixpath.normpath(posixpath.join(service.working_dir or "/data", flags.get("--dir", "")))
+    # A config file or the image may name any directory.
+    is_known = "--dir" in flags or (bool(service.working_dir) and not any(word.endswith(".conf") for word in words))
+    targets = (mount.target for mount in container.mounts if mount.is_writable and mount.target not in words)
+    has_mount = any(not is_known or is_within(directory, target) for target in targets)
     return (Database("Redis", directory),) if container.is_running and saves and not has_mount else ()
 
 
