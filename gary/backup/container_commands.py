@@ -25,10 +25,11 @@ _EXIT_TIMEOUT_S: Final = 30.0
 class ContainerCommand:
     """A command in a running container of the engine at ``url``. Methods raise ``DataError`` unless it succeeds."""
 
-    def __init__(self, url: str, container: str, command: Sequence[str]) -> None:
+    def __init__(self, url: str, container: str, command: Sequence[str], confidential: Sequence[str] = ()) -> None:
         self._url = url
         self._container = container
         self._command = command
+        self._confidential = Confidential.of([command], confidential)
         self._errors = b""
         self._first_output = b""
         self._output_bytes = 0
@@ -77,7 +78,7 @@ class ContainerCommand:
                     await asyncio.wait({feeding})
                 code = await threads.run(command.exit_code, _EXIT_TIMEOUT_S)
             except EngineError as error:
-                cause = Confidential.of([self._command]).removed_from(str(error))
+                cause = self._confidential.removed_from(str(error))
                 raise DataError(f"cannot run the command: {cause}") from error
             finally:
                 await threads.join()
@@ -103,7 +104,7 @@ class ContainerCommand:
         return chunk
 
     def _failure(self, message: str) -> DataError:
-        errors = Confidential.of([self._command]).removed_from(self._errors.decode(errors="replace"))
+        errors = self._confidential.removed_from(self._errors.decode(errors="replace"))
         said = " ".join(errors.split())[-_MESSAGE_CHARACTERS_MAX:]
         return DataError(f"{message}: {said}" if said else message)
 

@@ -159,7 +159,7 @@ class BackupJobs:
 
     @_in_job
     async def save_dump(self, job: _Job, restic: Restic, request: SaveDump) -> Saved:
-        dump = ContainerCommand(self._engine_url, request.container, request.command).dump
+        dump = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).dump
         save = partial(restic.save_stream, request.path, request.access.application, request.tags, dump)
         return Saved(*await restic.despite_locks(save))
 
@@ -201,7 +201,7 @@ class BackupJobs:
 
     @_in_job
     async def load_dump(self, job: _Job, restic: Restic, request: LoadDump) -> None:
-        load = ContainerCommand(self._engine_url, request.container, request.command).load
+        load = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).load
         await restic.read_stream(request.snapshot, request.path, load)
         own = request.access.deployment, request.slot
         mounts = (await self._data.locator()).storage.mounts

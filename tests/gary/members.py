@@ -363,7 +363,9 @@ class _Engines(_Collaborator):
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
         (self._member.created if only_creates else self._member.started).append(request)
 
-    def stop_container(self, deployment: DeploymentId, slot: Slot, container: Container, grace_s: float) -> None:
+    def stop_container(
+        self, deployment: DeploymentId, slot: Slot, container: Container, grace_s: float, *, keeps: bool = False
+    ) -> None:
         self._member.stopped.append(container)
 
 

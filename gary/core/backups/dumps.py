@@ -11,7 +11,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.io.backup_requests import Reading
 from gary.identity import Slot
-from gary.spec import BackupPart, MountType, PartKind
+from gary.spec import BackupPart, MountType, PartKind, Service
+from gary.spec.files import FileKind
 
 REPEAT_DELAYS_S = (10.0, 60.0)
 """How long each repeated load waits once its container is healthy. The check may pass on a temporary server."""
@@ -85,3 +86,10 @@ def _network_owners(state: State) -> set[str]:
         for each in state.services.values()
         if all(needed.service != each.network_of for needed in dependencies_through_jobs(state, each.name))
     }
+
+
+def confidential_values(state: State, slot: Slot) -> tuple[str, ...]:
+    """Return the variables and secrets of the slot's service, which a failing dump or load may print."""
+    service = state.service(slot) or Service("")
+    secrets = (file.payload.data for file in service.files if file.kind is FileKind.SECRET and file.payload)
+    return *(value for _, value in service.environment), *(data.decode(errors="replace") for data in secrets if data)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from gary.core.backups.closed_slots import ClosedSlots
-from gary.core.backups.dumps import REPEAT_DELAYS_S, load_command, obstacle_to_repeat
+from gary.core.backups.dumps import REPEAT_DELAYS_S, confidential_values, load_command, obstacle_to_repeat
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
@@ -228,8 +228,8 @@ class Restorer:
             await wait_for(self._write, replace(self._record(), loading=slot))
             if not (command := load_command(self._deployment.state, slot)):
                 raise TaskFailed("the service has no load command")
-            access = source.access(job)
-            await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command, slot))
+            access, hidden = source.access(job), confidential_values(self._deployment.state, slot)
+            await job.tasks.io(LoadDump(access, dump.snapshot, source.path_of(dump), container, command, slot, hidden))
             for group in groups_with(self._node, self._deployment, (slot,)):
                 group.home.note_replaced()
                 await make_lasting(job, group)

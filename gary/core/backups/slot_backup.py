@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gary.core.backups.catalog import BackupName, Role, path_of
 from gary.core.backups.coverage import stopped_slots_with_data
-from gary.core.backups.dumps import small_dumps
+from gary.core.backups.dumps import confidential_values, small_dumps
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
@@ -152,10 +152,10 @@ class SlotBackup:
         if running is None:
             raise TaskFailed(f"cannot dump {slot}: it is not running")
         self.job.step = f"dumping {slot}"
-        part = BackupPart(PartKind.DUMP, slot, (slot,))
+        part, hidden = BackupPart(PartKind.DUMP, slot, (slot,)), confidential_values(self._deployment.state, slot)
         try:
             saved = await self.job.tasks.io(
-                SaveDump(access, self.name.tags(Role.PART), path_of(part), running.id, command)
+                SaveDump(access, self.name.tags(Role.PART), path_of(part), running.id, command, hidden)
             )
         except TaskFailed as error:
             raise TaskFailed(f"cannot dump {slot}: {error}") from error

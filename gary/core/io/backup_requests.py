@@ -112,6 +112,8 @@ class SaveDump(IoRequest[Saved]):
     path: str
     container: str
     command: tuple[str, ...] = field(repr=False)
+    confidential: tuple[str, ...] = field(default=(), repr=False)
+    """The values that an error must not show, besides the command's arguments."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +179,7 @@ class LoadDump(IoRequest[None]):
     container: str
     command: tuple[str, ...] = field(repr=False)
     slot: Slot
+    confidential: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

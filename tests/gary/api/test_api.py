@@ -84,6 +84,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "take_over": False,
                 "use_data": None,
                 "new_data": False,
+                "under_compose": False,
             },
         ),
         ("GET", "/v1/deployments/a%20b", None, "status", {"app": "a b", "brief": False}),

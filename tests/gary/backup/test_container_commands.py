@@ -15,7 +15,15 @@ from socket import MSG_PEEK
 import pytest
 
 from gary.backup.container_commands import ContainerCommand
+from gary.core.backups.dumps import confidential_values
+from gary.core.deployments.documents.state import State
 from gary.data.errors import DataError
+from gary.identity import Generation
+from gary.spec import Service, Spec
+from gary.spec.files import File, FileKind, Payload
+
+SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"Secret2\n"))
+SPECS = {Generation("", 0, "0"): Spec("shop", (Service("db", environment=(("P", "Variable1"),), files=(SECRET,)),))}
 
 
 def frame(stream: int, data: bytes) -> bytes:
@@ -48,7 +56,8 @@ async def command(output: bytes, code: int, received: Sink | None = None) -> Asy
         writer.close()
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        yield ContainerCommand(f"tcp://127.0.0.1:{server.sockets[0].getsockname()[1]}", "db", ("tool", "-phunter2"))
+        url = f"tcp://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        yield ContainerCommand(url, "db", ("tool", "-phunter2"), confidential_values(State(specs=SPECS), "db/1"))
 
 
 def source(data: bytes) -> asyncio.StreamReader:
@@ -71,6 +80,7 @@ async def test_a_dump_is_the_standard_output_alone() -> None:
         (frame(1, b"half") + frame(2, b"connection lost\n"), 2, "exited with code 2: connection lost"),
         (frame(1, b"half a dump")[:-3], 0, "cut off"),
         (frame(2, b"unknown option -phunter2"), 2, r"unknown option \*\*\*$"),
+        (frame(2, b"+ tool Variable1 --key=Secret2"), 2, r"tool \*\*\* --key=\*\*\*$"),
         (frame(2, b"usage"), 0, "printed nothing"),
     ],
 )
