@@ -326,7 +326,7 @@ def test_an_upgrade_from_the_last_release_under_load_loses_no_request(cluster, s
         clients = [stack.enter_context(asking(laptop.machine, "page", page)) for page in pages]
         shop.wait_for_commits()
         output = laptop.run(f"{readme.SETUP} --upgrade --package {package} --yes")
-        assert re.findall(r"^  (shop/.*)", output, re.MULTILINE) == ["shop/notes: /usr/local/notes"], output
+        assert re.findall(r"^  shop\d*/(.*)", output, re.MULTILINE) == ["notes: /usr/local/notes"], output
         assert {node["version"] for node in laptop.gary("upgrade --finish")["nodes"]} == {__version__}
         assert shop.lost(f"upgrade from {releases()[-1]}") == []
     ids = [id for id, _, _ in shop.commits]
