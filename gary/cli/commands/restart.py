@@ -13,7 +13,6 @@ from gary.cli.options import AsJson, client, split_source
 from gary.cli.subcommands import subcommand
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
-from gary.spec.restarts import keeps_containers
 
 
 @subcommand("gary restart shop", "gary restart shop/web", "gary restart shop/web --recreate")
@@ -58,4 +57,6 @@ def restart(
 
 def _always_recreates(agent: Client) -> bool:
     """Whether the agent is older than the field ``recreate``, and so rejects it."""
+    from gary.spec.restarts import keeps_containers
+
     return not keeps_containers(str(agent.call(ops.VERSION).get("version")))
