@@ -499,7 +499,7 @@ MUTATIONS = (
         file="gary/core/deployments/documents/state.py",
         old="max(living,",
         new="min(living,",
-        scenario="scale-down",
+        scenario="update",
     ),
     Mutation(
         check="acknowledged",
