@@ -49,8 +49,13 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
 
 def test_01_twenty_replicas_run_on_five_hosts_and_a_sixth_stores_none_of_their_data(hosts: Cluster) -> None:
     words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
-    everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])
-    workers, outsider = everyone[:5], everyone[5]
+    workers, outsider = hosts.start_agents(5, labels=lambda host: ["role=worker"]), hosts.hosts[5]
+    everyone = [*workers, outsider]
+    # Until an application uses a secret, any three nodes store it.
+    piped(workers[0], words["external"], "secret", "set", EXTERNAL)
+    outsider.agent.start(arguments=["--label", "role=spare"])
+    assert outsider.agent.run("join", "--token-file", "-", stdin=workers[0].agent.invite()).exit_code == 0
+    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), 20, "all nodes see each other")
     with (
         image_named(hosts, words["image"]) as image,
         tapped(outsider.machine.network) as wire,
@@ -66,7 +71,6 @@ def test_01_twenty_replicas_run_on_five_hosts_and_a_sixth_stores_none_of_their_d
             labels={"secret": words["label"]},
             constraints=("node.labels.role == worker",),
         )
-        piped(workers[0], words["external"], "secret", "set", EXTERNAL)
         plant(file, workers[0].machine.outside(project), words)
         deployed = workers[0].agent.gary("deploy", str(project / "compose.yaml"))
 
