@@ -66,4 +66,6 @@ class ReplacedData:
         report, heard_at = group.reports.get(holder, (None, self._noted_at))
         if holder not in group.here.cluster.alive or group.now >= max(heard_at, self._noted_at) + SILENCE_S:
             return False
+        if report is not None and report.obstacle and report.newest and report.newest.term < group.record.term:
+            return False  # A former home whose engine is down copies nothing.
         return report is None or (not report.problem and (report.newest is None or report.newest < self._first))
