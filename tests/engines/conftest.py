@@ -1,4 +1,8 @@
-"""Fixtures that share one cluster of Docker engines per test process, since a reset is faster than a new start."""
+"""Fixtures that share one cluster of Docker engines per test process, since a reset is faster than a new start.
+
+A journey is a file whose tests run in order, and share their agents too. They ask for ``nodes`` if each has its own
+application, or build a fixture on ``shared_hosts``. The file's tests that start their own agents come last.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.engines.hosts import Cluster, cluster
+from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.requirement import require_engines
 
 HOSTS = 6
@@ -18,17 +22,14 @@ KEEP_LOGS = "GARY_TEST_KEEP_LOGS"
 _failed = pytest.StashKey[bool]()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the slowest modules first, so that the other workers are not left idle at the end."""
-    slowest = ("test_failover.py", "test_orders.py", "test_programs.py", "test_upgrading.py")
-    items.sort(key=lambda item: item.path.name not in slowest)
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     report = yield
     if report.failed:  # type: ignore[attr-defined]  # the hook's result is not typed
         item.stash[_failed] = True
+        hosts, directory = getattr(item, "funcargs", {}).get("engines"), os.environ.get(KEEP_LOGS)
+        if isinstance(hosts, Cluster) and directory:
+            hosts.keep_logs(Path(directory) / item.name)
     return report
 
 
@@ -42,15 +43,48 @@ def engines() -> Iterator[Cluster]:
 
 @pytest.fixture
 def hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """The hosts, all powered on and connected, without agents or containers."""
+    """The hosts, all powered on and connected. Without ``nodes``, they have no agents or containers."""
     engines.replay = f"python -m pytest '{request.node.nodeid}'"
-    if engines.is_used:  # The reset after the previous test failed.
-        engines.reset()
+    is_shared = "nodes" in request.fixturenames
+    if not is_shared:
+        _begin(engines)
     engines.is_used = True
     yield engines
-    directory = os.environ.get(KEEP_LOGS)
-    if directory and request.node.stash.get(_failed, False):
-        engines.keep_logs(Path(directory) / request.node.name)
+    if not is_shared or request.node.stash.get(_failed, False):
+        _end(engines)
+
+
+@pytest.fixture(scope="module")
+def shared_hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Like ``hosts``, but for all tests of a file."""
+    engines.replay = f"python -m pytest '{request.node.nodeid}'"
+    _begin(engines)
+    yield engines
+    _end(engines)
+
+
+@pytest.fixture
+def nodes(shared_hosts: Cluster, hosts: Cluster, request: pytest.FixtureRequest) -> list[Host]:
+    """As many hosts with running agents as the module's ``NODES`` says, without applications.
+
+    The agents remember the file's earlier tests, unless one has failed. So each test needs its own application name.
+    """
+    if hosts.nodes:
+        hosts.clear()
+    else:
+        hosts.nodes = hosts.start_agents(request.module.NODES)
+    return list(hosts.nodes)
+
+
+def _begin(engines: Cluster) -> None:
+    if engines.is_used:
+        engines.reset()
+    engines.is_used = True
+
+
+def _end(engines: Cluster) -> None:
+    if not engines.is_used:
+        return
     stalls_s = {host.name: found for host in engines.hosts if (found := host.agent.long_stalls_s())}
     engines.reset()
     engines.is_used = False

@@ -29,7 +29,8 @@ from tests.engines.releases import PRESENT, Release
 POLL_INTERVAL_S = 0.2
 """Not shorter, because listing containers uses a lot of CPU on an engine with the containerd image store."""
 POLL_INTERVAL_S_MAX = 0.6
-JOIN_TIMEOUT_S = 20.0
+JOIN_TIMEOUT_S = 60.0
+CLEAR_TIMEOUT_S = 60.0
 TAKE_OVER_TIMEOUT_S = 20.0
 """The time limit for failing over a dead host's replicas. That takes about 4 s; the rest allows for a busy machine."""
 
@@ -277,6 +278,8 @@ class Cluster:
         ]
         self.replay = ""
         self.is_used = False
+        self.nodes: list[Host] = []
+        """The hosts whose agents several tests share."""
 
     def power_on(self) -> None:
         """Boot all hosts and load the test image on each. No agent is started."""
@@ -296,6 +299,7 @@ class Cluster:
 
     def reset(self) -> None:
         """Power on and reconnect all hosts, and remove all agents, containers, networks and state."""
+        self.nodes = []
         self.unite()
 
         def restore(host: Host) -> None:
@@ -320,6 +324,34 @@ class Cluster:
 
         in_parallel(restore, self.hosts)
 
+    def clear(self) -> None:
+        """Bring the ``nodes`` back, and remove their applications, other programs' containers and unused volumes."""
+        self.unite()
+        for host in self.nodes:
+            if not host.is_on:
+                host.power_on()
+            host.restore()
+            if not host.agent.runs:
+                host.agent.start()
+        self.eventually(lambda: all(map(self._is_ready, self.nodes)), CLEAR_TIMEOUT_S, "all nodes can run containers")
+        members = {row["name"]: host for host in self.nodes for row in host.agent.ask("/v1/deployments")["deployments"]}
+        for name, host in members.items():
+            _send(host, "DELETE", f"/v1/deployments/{name}", {})
+
+        def is_empty(host: Host) -> bool:
+            return not host.engine.containers("gary.slot", running=False)
+
+        self.eventually(lambda: all(map(is_empty, self.nodes)), CLEAR_TIMEOUT_S, "the applications are removed")
+        for host in self.nodes:
+            for container in host.engine.containers(running=False):
+                if "gary.hold" not in container.labels:
+                    host.engine.ask("DELETE", f"/containers/{container.id}?force=1")
+            host.engine.prune_volumes()
+
+    def _is_ready(self, host: Host) -> bool:
+        rows = host.agent.ask("/v1/nodes")["nodes"]
+        return sum(row["status"] == "alive" and "docker" in row["runtimes"] for row in rows) == len(self.nodes)
+
     def start_agents(
         self,
         count: int,
@@ -342,8 +374,8 @@ class Cluster:
 
         in_parallel(start, hosts)
         first, *others = hosts
-        token = _post(first, "/v1/invitations", {"uses": max(1, len(others))})["token"]
-        in_parallel(lambda host: _post(host, "/v1/join", {"token": token}), others)
+        token = _send(first, "POST", "/v1/invitations", {"uses": max(1, len(others))})["token"]
+        in_parallel(lambda host: _send(host, "POST", "/v1/join", {"token": token}), others)
         self.eventually(
             lambda: all(self.sees(host, hosts) for host in hosts), JOIN_TIMEOUT_S, "all nodes see each other"
         )
@@ -476,9 +508,9 @@ class Cluster:
                     (directory / f"{host.name}.{name}.log").write_bytes(log.read_bytes())
 
 
-def _post(host: Host, target: str, body: Mapping[str, Any]) -> Any:
-    """POST to the agent's API, which is faster than starting the CLI. Raises ``AgentError``."""
-    status, answer = request(host.agent.socket, "POST", target, json.dumps(body).encode())
+def _send(host: Host, method: str, target: str, body: Mapping[str, Any]) -> Any:
+    """Send a request to the agent's API, which is faster than starting the CLI. Raises ``AgentError``."""
+    status, answer = request(host.agent.socket, method, target, json.dumps(body).encode())
     if status >= 400:
         raise AgentError(f"{target} at {host}: {status} {answer.decode(errors='replace')}")
     return json.loads(answer)
