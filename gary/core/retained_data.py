@@ -11,7 +11,7 @@ not, because the owners have not learned of the removal yet or are down. A later
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import astuple, replace
 
 from gary.core.deployments.documents.state import Home
 from gary.core.stored.stored_records import drop_homes, put_homes, read_homes
@@ -49,8 +49,7 @@ class RetainedData:
             return []
         self._homes[deployment] = kept
         self._update_deployments()
-        fields = [(h.node, h.slot, h.turn, h.since, h.sources, h.host, h.hostname, h.is_adopted) for h in kept]
-        return [put_homes(deployment, fields)]
+        return [put_homes(deployment, map(astuple, kept))]
 
     def lose(self, deployment: DeploymentId, volumes: Collection[str]) -> list[Write]:
         """Record that ``volumes`` (mount sources) were deleted from this host. Return the disk writes.

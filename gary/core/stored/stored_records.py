@@ -23,8 +23,9 @@ The records, by table and name:
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
                  expired            [Unix time, ...]: the expiries that are final (``trust.expiries``)
     deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
-                 homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname], ...]: leftover volumes of
-                                    a deployment that this node no longer holds (``retained_data``)
+                 homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname, is_adopted, image_key,
+                                    pin], ...]: leftover volumes of a deployment that this node no longer holds
+                                    (``retained_data``)
                  directories/<deployment>
                                     [[key, instance, identity, disk_hash, has_data, slot, target, volume], ...]: where
                                     this host has seen the deployment's data (``known_directories``)
@@ -273,7 +274,7 @@ def drop_waiting(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, deployment)
 
 
-HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool]
+HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool, str, str]
 
 
 def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
@@ -284,9 +285,9 @@ def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
         for home in homes if isinstance(homes, list) else ():
             match home:
                 case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *later]:
-                    hostname = later[0] if later and isinstance(later[0], str) else ""
+                    hostname, _, key, pin = (each if isinstance(each, str) else "" for each in (*later, *[""] * 4)[:4])
                     fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname, later[1:2] == [True])
-                    found.setdefault(deployment, []).append(fields)
+                    found.setdefault(deployment, []).append((*fields, key, pin))
     return found
 
 

@@ -16,7 +16,7 @@ from gary.core.content.io_requests import IdentifyImage
 from gary.core.deployments.documents.state import State
 from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Pin, Service, limits
+from gary.spec import Origin, Pin, Service, limits
 from gary.spec.pinning import has_same_image_name
 from gary.spec.readers import matching
 from gary.transfer.image_identity import repository_of
@@ -26,12 +26,20 @@ IDENTIFY_WAIT_S = 300.0
 _ID = matching(limits.DIGEST, "a full image ID")
 
 
-async def keep(here: CommandedNode, state: State, request: ImageRequest, running: RunningImage | None) -> ResolvedImage:
-    """Return the image that is ``running``, or else the deployed one. Raises ``CommandError``."""
+async def keep(
+    here: CommandedNode, state: State, request: ImageRequest, running: RunningImage | None, earlier: Pin | None = None
+) -> ResolvedImage:
+    """Return the image that is ``running``, or else the ``earlier`` or the deployed one. Raises ``CommandError``."""
     service = request.service
     if running is not None:
         pin = await _identify(here, service, running)
         return ResolvedImage(pin, notes=missing_platform_notes(request, pin))
+    if earlier is not None:
+        if earlier.origin is Origin.PUBLIC:
+            return ResolvedImage(earlier)
+        message = f"cannot keep the image of {service.name}: the service was removed, and its image is not public"
+        image = f"'image: {service.image}@{earlier.digest}'" if earlier.digest else "the old version"
+        raise CommandError(ErrorCode.REFUSED, message, f"set {image} in the file; nothing was deployed")
     before = state.services[service.name]
     if not has_same_image_name(before, service):
         message = f"cannot keep the image of {service.name}: its 'image', 'platform' or runtime has changed"
@@ -48,7 +56,7 @@ async def _identify(here: CommandedNode, service: Service, running: RunningImage
     except CommandError as error:
         found = IoFailure(error.message)
     if isinstance(found, IoFailure):
-        hint = f"check that {host} is up and runs Gary 0.16 or later; nothing was deployed"
+        hint = f"check that {host} is up and runs Gary; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, f"{prefix}: {host}: {found.reason}", hint)
     if found is None:
         message = f"{prefix}: the engine on {host} no longer has all of the image {running.id[:19]}"

@@ -5,20 +5,27 @@ The new image may be unable to open that data, and the Compose file does not sho
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary.core.commands.command import Json
 from gary.core.commands.images.tags import ResolvedImage
 from gary.core.deployments.documents.state import State
 from gary.identity import service_of
-from gary.spec import MountType, Origin, Service, sources
+from gary.spec import MountType, Origin, Pin, Service, sources
 from gary.spec.caches import is_cache
 from gary.spec.host_data import is_system_path
 from gary.spec.pinning import has_same_image_name, is_same_image
 
 
-def moved_tag(state: State, service: Service, resolved: ResolvedImage) -> Json | None:
-    """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet."""
-    before, pin = state.services.get(service.name), resolved.pin
-    if before is None or pin is None or not has_same_image_name(before, service) or not _has_data(state, before):
+def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None = None) -> Json | None:
+    """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet.
+
+    ``earlier``: the image that wrote the data, if the service was removed since.
+    """
+    before, pin = replace(service, pin=earlier) if earlier else state.services.get(service.name), resolved.pin
+    if before is None or pin is None or not has_same_image_name(before, service):
+        return None
+    if earlier is None and not _has_data(state, before):
         return None
     if not (resolved.has_moved if before.pin is None else not is_same_image(before.pin, pin)):
         return None

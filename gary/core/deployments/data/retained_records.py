@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 
@@ -13,7 +14,9 @@ from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Home, Move, State
 from gary.identity import NodeId, index_of, service_of
+from gary.spec import Service, pin_to_json
 from gary.spec.hostnames import is_hostname
+from gary.spec.pinning import image_key
 
 _NO_SERVICE = "+"
 """The service in the record of a volume that no slot's home record lists."""
@@ -55,9 +58,23 @@ def homes_to_retain(
         if claim.node and claim not in listed
     ]
     homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
-    homes = [replace(home, is_adopted=home.slot in adopted) for home in homes]
+    homes = [_with_image(last, replace(home, is_adopted=home.slot in adopted)) for home in homes]
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
+
+
+def last_version(state: State, name: str) -> Service | None:
+    """Return the service as it was last deployed, also if a later deploy has removed it."""
+    newest_first = sorted(state.specs, key=lambda generation: generation.order, reverse=True)
+    versions = (state.specs[generation].service(name) for generation in newest_first)
+    return state.services.get(name) or next(filter(None, versions), None)
+
+
+def _with_image(state: State, home: Home) -> Home:
+    service = last_version(state, service_of(home.slot))
+    if service is None or service.pin is None:
+        return home
+    return replace(home, image_key=image_key(service), pin=json.dumps(pin_to_json(service.pin)))
 
 
 def _released_without_successor(state: State) -> Iterator[Home]:

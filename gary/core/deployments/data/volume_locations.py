@@ -26,6 +26,7 @@ class Home:
     ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
     ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
     ``is_adopted``: the slot is in ``State.adopted``. Only ``retained_data`` sets that too.
+    ``image_key`` and ``pin``, also only there: a hash of the image's name, and the image that wrote the data, as JSON.
     """
 
     node: NodeId
@@ -36,6 +37,8 @@ class Home:
     host: str
     hostname: str = ""
     is_adopted: bool = False
+    image_key: str = ""
+    pin: str = ""
 
 
 @dataclass(frozen=True, slots=True)
