@@ -1,6 +1,6 @@
 """The Docker versions that test hosts can run.
 
-``GARY_TEST_DOCKER`` selects the default, which a test can override.
+Tests use the current one unless they name another. ``GARY_TEST_DOCKER`` changes that default, for benchmarks and guests.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 from tests.engines.debian_packages import suite
 from tests.engines.releases import REPOSITORY, once
@@ -45,7 +47,21 @@ class Docker:
 CURRENT = Docker(is_current=True, has_containerd_store=True)
 CLASSIC = Docker(is_current=True, has_containerd_store=False)
 INSTALLED = Docker(is_current=False, has_containerd_store=False)
-DEFAULT = {"current": CURRENT, "classic": CLASSIC, "installed": INSTALLED}[os.environ.get(VARIABLE, "current")]
+VERSIONS = {"current": CURRENT, "classic": CLASSIC, "installed": INSTALLED}
+DEFAULT = VERSIONS[os.environ.get(VARIABLE, "current")]
+PLATFORM = (pytest.mark.soak, pytest.mark.platform)
+"""The markers of a test on another engine than the current Docker."""
+
+
+def variant(docker: Docker) -> object:
+    """Return ``docker`` as a test's parameter. Any but the default belongs to the soak's platforms."""
+    (name,) = (name for name, each in VERSIONS.items() if each == docker)
+    return pytest.param(docker, id=name, marks=() if docker == DEFAULT else PLATFORM)
+
+
+def also_on(*others: Docker, fixture: str = "docker") -> pytest.MarkDecorator:
+    """Return a marker that runs a test on the default Docker, and on the ``others`` in the soak's platforms."""
+    return pytest.mark.parametrize(fixture, [*map(variant, dict.fromkeys((DEFAULT, *others)))], indirect=True)
 
 
 def buildx() -> Path:

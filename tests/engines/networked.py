@@ -45,6 +45,12 @@ def asking(name: str) -> tuple[str, ...]:
     return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
 
 
+def asking_patiently(target: str) -> tuple[str, ...]:
+    """Return the command of a client that logs one line per request, with a timeout long enough for slow responses."""
+    ask = f"echo $$(nc -w {PATIENCE_S} {target} </dev/null 2>&1); usleep 10000"
+    return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
+
+
 @dataclass(frozen=True, slots=True)
 class Answers:
     """A summary of the log of an ``asking`` client: successes, failures and the longest gap between successes."""
