@@ -60,7 +60,7 @@ def test_the_host_is_out_of_memory_only_if_its_own_memory_ran_out(
     def sample(available_kb, kills, reclaims):
         (tmp_path / "meminfo").write_text(f"MemTotal: 1000 kB\nMemAvailable: {available_kb} kB\nSwapFree: 0 kB\n")
         (tmp_path / "vmstat").write_text(f"allocstall_normal 4\nallocstall_movable {reclaims}\noom_kill {kills}\n")
-        return memory_pressure(host_memory(tmp_path, tmp_path), tmp_path)
+        return memory_pressure(host_memory(tmp_path, tmp_path), tmp_path, tmp_path)
 
     assert sample(available_kb, kills, reclaims).is_exhausted_since(sample(500, 0, 0)) == is_exhausted
 
