@@ -16,6 +16,7 @@ from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
 
 _GONE: Final = ("left", "expelled")
+_DOCKER_HOST: Final = "unix:///run/docker.sock"
 
 
 class Port(NamedTuple):
@@ -78,6 +79,7 @@ class HostFacts:
     system: str = "debian 12"
     has_systemd: bool = True
     lacks_docker: bool = True
+    docker_host: str = _DOCKER_HOST
     has_state: bool = False
     version: str = ""
     package: str = ""
@@ -137,6 +139,7 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         system=found["system"],
         has_systemd=bool(found["systemd"]),
         lacks_docker=not (found["docker"] or settings.get("docker_host")) and "docker" in runtimes,
+        docker_host=settings.get("docker_host") or _DOCKER_HOST,
         has_state=bool(found["state"]),
         version=version.get("version", "") if status == "installed" or found["other_install"] else "",
         package="" if status in ("not-installed", "config-files") else package,

@@ -93,8 +93,9 @@ install_python() {
     apt_get install --no-remove --no-upgrade --no-install-recommends ca-certificates "$@"
 }
 
+# On Debian 13, the docker command and buildx are only recommended. Builds need them.
 install_docker() {
-    apt_get install --no-remove docker.io
+    apt_get install --no-remove --install-recommends docker.io
 }
 
 prepare_the_upload() {
@@ -177,32 +178,19 @@ stop_the_agent() {
     override_the_unit
 }
 
-# After `docker stop`, a reinstalled agent would leave the container stopped. A kill fails if it has just exited.
-stop_container() {
-    set -- "$1" $(docker container inspect --format '{{or .Config.StopSignal "TERM"}} {{or .Config.StopTimeout 10}}' "$1")
-    docker kill --signal "$2" "$1" && timeout "$3.1" docker wait "$1" || docker kill "$1" || timeout 10 docker wait "$1"
+# $2 is container_probe.py, and $3 the engine's address. Gary's package may have been removed already.
+probe_containers() {
+    python=/usr/lib/gary/bin/python
+    [ -x $python ] || python=python3
+    $python -I -c "$2" "$1" "$3"
 }
 
-list_the_mounts() {
-    if [ -S /run/docker.sock ]; then
-        containers=$(docker ps --quiet --filter label=gary.node)
-        # A container may have been removed meanwhile.
-        [ -z "$containers" ] || docker container inspect $containers \
-            --format '{"labels": {{json .Config.Labels}}, "mounts": {{json .Mounts}}}' || docker version >/dev/null
-    fi
+list_the_containers() {
+    probe_containers list "$@"
 }
 
-# A committed image passes Gary's labels on to other containers, but those have other names.
 stop_the_containers() {
-    if [ -S /run/docker.sock ]; then
-        running=$(docker ps --filter label=gary.node --format '{{.Names}} {{.Label "gary.name"}}' | awk '$1 == $2 { print $1 }')
-        stops=
-        for name in $running; do
-            stop_container "$name" >/dev/null &
-            stops="$stops $!"
-        done
-        for stop in $stops; do wait "$stop"; done
-    fi
+    probe_containers stop "$@"
     processes=/sys/fs/cgroup/system.slice/gary.service/cgroup.procs
     for signal in TERM KILL; do
         for second in 1 2 3 4 5 6 7 8 9 10; do
@@ -211,6 +199,8 @@ stop_the_containers() {
             sleep 1
         done
     done
+    echo "these processes still run:" $pids >&2
+    exit 1
 }
 
 remove_the_network() {

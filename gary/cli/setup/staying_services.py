@@ -5,10 +5,10 @@ An older agent does not report mounts, so they are read from the containers.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from gary.cli.setup.host_containers import list_containers
 from gary.cli.setup.plan import version_numbers
 from gary.cli.setup.session import Host, on_each
 from gary.identity import index_of, service_of
@@ -38,7 +38,7 @@ def staying_notes(services: Mapping[str, str]) -> list[str]:
 
 
 def _on_host(host: Host) -> Iterator[tuple[str, str]]:
-    containers = [json.loads(line) for line in host.shell.run("list_the_mounts").splitlines()]
+    containers = list_containers(host)
     deployments = {each["labels"].get(LABEL_DEPLOYMENT) for each in containers}
     for row in host.shell.gary("ps")["deployments"] if containers else ():
         if row["id"] in deployments:
