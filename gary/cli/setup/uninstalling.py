@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from gary.cli.setup.facts import HostFacts
+from gary.cli.setup.host_containers import list_containers, stop_containers
 from gary.cli.setup.plan import leavers
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
@@ -23,6 +24,7 @@ def uninstall_from(session: Session) -> None:
         if host.facts.other_install:
             message = f"cannot uninstall {host.name}: {host.facts.other_install} is not from the Debian package"
             raise CommandError(ErrorCode.REFUSED, message, "remove Gary with the program that installed it")
+    on_each(hosts, list_containers)  # This fails before any change if a host's Docker does not answer.
     leaving = leavers([host.facts for host in hosts])
     rows = [
         {
@@ -59,7 +61,7 @@ def uninstall_from(session: Session) -> None:
 
         def remove(host: Host) -> None:
             with steps.step(host.name, "stopping the containers"):
-                host.shell.run("stop_the_containers")
+                stop_containers(host)
             with steps.step(host.name, "removing Gary"):
                 for function in ("remove_the_network", "unmount_the_data", "remove_the_package"):
                     host.shell.run(function)
@@ -88,8 +90,6 @@ def protection_warnings(leaving: Sequence[Host]) -> list[str]:
         loss = leaving[0].shell.gary("what-if", *(host.facts.agent.node for host in leaving if host.facts.agent))
     except CommandError as error:
         return [f"{unchecked}: {error.message}"]
-    if "lowered_protection" not in loss:
-        return [f"{unchecked}: {leaving[0].name} needs Gary 0.17.0 for that"]
     return [*protection_lines(loss), *(f"{unchecked}: {line}" for line in loss["left_out"])]
 
 
