@@ -15,6 +15,11 @@ from tests.releases.surface import Description
 HERE = Path(__file__).parent
 
 
+def releases() -> list[str]:
+    """Return the versions that have a record."""
+    return sorted(file.parent.name for file in HERE.glob("*/api.jsonl"))
+
+
 def api(version: str) -> list[tuple[str, str, Description]]:
     """Return the module, name and description of each public name of the release."""
     return [tuple(json.loads(line)) for line in (HERE / version / "api.jsonl").read_text().splitlines()]

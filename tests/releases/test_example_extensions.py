@@ -23,17 +23,13 @@ from gary.runtime.testing import Bench, ImageContract, ProgramContract, RuntimeC
 from gary.spec import Service
 from gossip.testing import TransportContract
 from gossip.transport import Transport, TransportConfig
-from simulations.releases.archive import releases
 from tests.gary.network import test_contract as networks
 from tests.releases import recorded
+from tests.releases.recorded import releases
 
 REPOSITORY = recorded.HERE.parents[1]
 GRPC = "docs/extending/grpc/"
 TIMEOUT_S = 300.0
-
-
-def releases_with(path: str) -> list[str]:
-    return [version for version in releases() if path in recorded.examples(version)]
 
 
 def grpc_example(version: str) -> dict[str, str]:
@@ -113,7 +109,7 @@ class TestRuntime(RuntimeOfARelease, RuntimeContract, ImageContract):
 
 
 class TestRuntimeThatSeesPrograms(RuntimeOfARelease, ProgramContract):
-    @pytest.fixture(params=releases()[1:])  # 0.1 had no such contract.
+    @pytest.fixture(params=releases())
     def memory(self, request: pytest.FixtureRequest) -> ModuleType:
         return recorded.extension(request.param, "gary/runtime/memory.py")
 
@@ -130,7 +126,7 @@ class TestTransport(TransportContract):
 
 
 class TestNetwork(NetworkContract):
-    @pytest.fixture(params=releases_with("gary/network/memory.py"))
+    @pytest.fixture(params=releases())
     def bench(self, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> networks.MemoryBench:
         memory = recorded.extension(request.param, "gary/network/memory.py")
         monkeypatch.setattr(networks, "MemoryNetwork", memory.MemoryNetwork)

@@ -1,4 +1,4 @@
-"""Checks that every public name of every release can still be imported from the same module and used as before."""
+"""Every name that the docs of a release show can still be imported from the same module, and used as before."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from simulations.releases.archive import releases
 from tests.releases import recorded
 from tests.releases.surface import breaks, describe
 
@@ -23,7 +22,7 @@ def broken_since(version: str) -> Iterator[str]:
             yield from breaks(then, describe(now), f"{module}.{name}")
 
 
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize("version", recorded.releases())
 def test_the_public_names_of_a_release_still_work(version: str) -> None:
     assert "\n".join(broken_since(version)) == ""
 
