@@ -17,7 +17,6 @@ import random
 import signal
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from gary.cli.terminal import print_stderr, print_stdout
@@ -95,7 +94,6 @@ def run(options: argparse.Namespace) -> int:
     def played(seeds: Sequence[int]) -> bool:
         if not seeds:
             return True
-        usual = Overrides(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
         if options.replicated:
             scenario, trials = REPLICATED_DATA, [replicated_data(seed) for seed in seeds]
         elif options.broken_hosts:
@@ -103,7 +101,8 @@ def run(options: argparse.Namespace) -> int:
         elif options.addresses:
             scenario, trials = FLOATING_ADDRESS, [floating_address(seed) for seed in seeds]
         else:
-            scenario, trials = BAD_DAY, [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
+            usual = partial(plain_cluster, nodes=options.nodes, for_s=for_s)
+            scenario, trials = BAD_DAY, [bad_day(seed) if seed % 2 else usual(seed) for seed in seeds]
         results = run_all(partial(play, scenario=scenario), trials, workers=options.workers)
         bad = [result for result in results if not result.passed]
         print_stdout(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed")
@@ -120,6 +119,11 @@ def run(options: argparse.Namespace) -> int:
             break
         passed = (played(seeds) or not options.strict) and passed
     return 0 if passed else 1
+
+
+def plain_cluster(seed: int, nodes: int = 20, for_s: float = 120.0) -> Overrides:
+    """Return the overrides of a default cluster with random faults for ``seed``."""
+    return Overrides(nodes, for_s=for_s, seed=seed, chance=True, sets=(_deployments(nodes // 5),))
 
 
 def bad_day(seed: int) -> Overrides:

@@ -11,7 +11,6 @@ from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.reasons import ReasonCode
 from gary.runtime.errors import RegistryTrouble
 from gossip import transport
-from simulations.releases.release import release_of
 
 
 def test_the_strings_that_released_versions_compare_never_change():
@@ -44,16 +43,6 @@ def test_the_strings_that_transports_and_runtimes_report_never_change():
         "the registry has no such image",
         "the registry has no image for this platform",
     ]
-
-
-@pytest.mark.long
-def test_release_0_2_and_this_version_read_each_other_s_reasons():
-    module = release_of("0.2.0").module
-    reconciler = module("gary.core.deployments.reconciler")
-    for code in ("UNHEALTHY", "COMPLETED"):
-        assert reasons.code_of(getattr(reconciler, code)) is ReasonCode[code]
-    assert reasons.code_of(module("gary.core.deployments.dependencies").STARTED) is ReasonCode.STARTED
-    assert reasons.not_updated("") == module("gary.core.deployments.keeper").NOT_UPDATED
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,9 @@ import pytest
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.io.effects import Effect
 from gary.core.messaging.messages import Message
-from gary.core.stored.stored_records import put_settled
 from gary.spec import Service, Spec, to_json
 from gary.spec.external import external_files
-from gary.storage.base import Need, Write
+from gary.storage.base import Write
 from gossip import Peer, Send
 from simulations.checkers import safety
 from simulations.checkers.disk_records import DiskRecords
@@ -24,7 +23,6 @@ from simulations.checkers.idle import IdleActivity
 from simulations.cluster import Cluster, reply_items
 from simulations.content.placeholders import blobs_of, external, with_files
 from simulations.host import Host
-from simulations.releases.release import format_of
 
 SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
 """``make soak`` repeats each test with a second seed."""
@@ -134,30 +132,19 @@ def deployed(cluster: Cluster, host: Host, spec: Spec, **flags: bool) -> Mapping
     return cluster.operator(host).deploy({"spec": to_json(spec), **flags}, artifacts)
 
 
-def cluster_of(count: int, seed: int, *, upgraded_from: str = "", **options: Any) -> Cluster:
-    """Return a cluster of ``count`` joined agents that have seen their container engines and each other.
-
-    ``upgraded_from`` is a release whose data format the cluster still uses, so that its hosts can be downgraded.
-    """
+def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
+    """Return a cluster of ``count`` joined agents that have seen their container engines and each other."""
     cluster = Cluster(count, seed, **options)
-    founder = cluster.hosts[0]
-    founder.release = upgraded_from
     cluster.join_all()
-    if upgraded_from:
-        assert cluster.run_until(cluster.sees_all, 30.0)
-        founder.release = ""
-        cluster.restart(founder)
     assert cluster.run_until(cluster.sees_all, 30.0)
     cluster.run(1.5)
     return cluster
 
 
 def replace_with_release(cluster: Cluster, host: Host, release: str) -> None:
-    """Restart the agent of ``host`` as ``release``, as if it had joined the cluster with that version."""
-    cluster.kill(host, with_host=False)
-    host.storage.write([put_settled(format_of(release)), Need(format_of(release))])
+    """Kill the agent of ``host``, and start ``release`` on the same disk. An empty ``release`` is the current code."""
     host.release = release
-    cluster.start(host)
+    cluster.restart(host)
 
 
 def wanted(replicas: int, service: str = "web") -> list[str]:

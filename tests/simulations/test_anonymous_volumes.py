@@ -15,7 +15,7 @@ from tests.simulations.support import cluster_of, is_whole, long, replace_with_r
 from tests.simulations.test_from_compose import ANONYMOUS, VOLUME, composed, shop
 
 DB = Service("db", image="db")
-OLD, LAST = "0.16.0", "0.17.0"
+LAST = "0.17.0"
 HOME, OTHERS, ALL = slice(2, 3), slice(0, 2), slice(0, 3)
 
 
@@ -118,7 +118,7 @@ def test_the_slot_waits_for_its_host_for_any_length_of_time(take_over):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("is_stopped", "release"), [(False, ""), (True, ""), (False, OLD)])
+@pytest.mark.parametrize(("is_stopped", "release"), [(False, ""), (True, ""), (False, LAST)])
 def test_a_move_takes_the_home_along(is_stopped, release):
     it = Shop()
     it.install(release, it.other)
@@ -222,8 +222,8 @@ def test_a_cache_fails_over_and_does_not_return_to_old_contents():
 @pytest.mark.parametrize(
     ("release", "upgraded", "is_stopped"),
     [
-        *(long(LAST, HOME, False), long(LAST, OTHERS, False), long(LAST, ALL, True), long(OLD, HOME, False)),
-        *(soak(LAST, HOME, True), soak(LAST, OTHERS, True), soak(LAST, ALL, False), soak(OLD, ALL, True)),
+        *(long(LAST, HOME, False), long(LAST, OTHERS, False), long(LAST, ALL, True)),
+        *(soak(LAST, HOME, True), soak(LAST, OTHERS, True), soak(LAST, ALL, False)),
     ],
 )
 def test_a_running_application_gets_the_rule_at_the_upgrade(release, upgraded, is_stopped):

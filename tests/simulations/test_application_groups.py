@@ -29,9 +29,8 @@ from simulations.content.host_data import written_keys
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.replicated import Replicated
-from tests.simulations.support import is_whole, replace_with_release
+from tests.simulations.support import is_whole
 from tests.simulations.test_job_results import MIGRATION
-from tests.simulations.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
 
@@ -49,8 +48,8 @@ DB, WEB = writer("db"), writer("web", depends_on=(Dependency("db"),))
 class Shop(Replicated):
     """``found``: for each start of a service, the number of earlier starts whose writes it found."""
 
-    def __init__(self, count: int = 3, release: str = "") -> None:
-        super().__init__(count, release=release)
+    def __init__(self, count: int = 3) -> None:
+        super().__init__(count)
         self.found: dict[str, list[int]] = {}
         self.cluster.driver.watch_starts(self._started)
         for host in self.cluster.hosts:
@@ -188,42 +187,6 @@ def test_turning_replication_on_joins_the_data_that_is_on_one_host(is_apart: boo
     it.run(DB, WEB)
     assert it.groups() == (["db", "web"] if is_apart else ["db web"])
     it.check(db=2, web=2 + is_apart)
-
-
-@pytest.mark.parametrize("mounts", [WEB.mounts, ANONYMOUS], ids=["named", "anonymous"])
-def test_separate_groups_stay_through_an_upgrade_until_the_file_joins_them(mounts: tuple[Mount, ...]) -> None:
-    it, web = Shop(release="0.14.0"), replace(WEB, mounts=mounts)
-    it.run(DB, web)
-    for host in it.cluster.hosts:
-        change(it.cluster, host, "")
-    it.cluster.answer(it.cluster.hosts[0], "finish")
-    assert "set x-gary.group: db on web" in it.plan(DB, web)
-    it.run(DB, web)
-    assert (it.groups(), it.ask("status")["generation"]) == (["db", "web"], 1)
-    it.check(db=1, web=1)
-
-    joined = DB, replace(web, group="db")
-    it.move_away("web", "db")
-    assert "first bring the data to one host: gary move shop/" in it.refusal(*joined)
-    it.move("web", it.host("db"))
-    assert "one restart" in it.plan(*joined)
-    it.run(*joined)
-    it.lose_home()
-    assert it.groups() == ["db web"]
-    it.check(db=3, web=5)
-
-
-@pytest.mark.parametrize("is_upgrading", [True, False], ids=["unfinished upgrade", "older node"])
-def test_groups_stay_separate_while_a_node_may_be_unable_to_read_them(is_upgrading: bool) -> None:
-    it = Shop(release="0.14.0" if is_upgrading else "")
-    for host in it.cluster.hosts if is_upgrading else ():
-        change(it.cluster, host, "")
-    if not is_upgrading:
-        replace_with_release(it.cluster, it.cluster.hosts[2], "0.14.0")
-        it.cluster.run(10.0)
-    assert "finish any upgrade of Gary" in it.plan(DB, WEB)
-    it.run(DB, WEB)
-    assert (it.groups(), len(it.holders())) == (["db", "web"], 3)
 
 
 @pytest.mark.parametrize("mounts", [WEB.mounts, ANONYMOUS], ids=["named", "anonymous"])

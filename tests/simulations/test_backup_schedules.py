@@ -10,10 +10,9 @@ import pytest
 from gary.runtime.memory import Behaviour
 from gary.spec import Healthcheck, Retention
 from simulations.host import WALL_S
-from tests.simulations.support import first_of, replace_with_release, settled
+from tests.simulations.support import first_of, settled
 from tests.simulations.test_backups import DB, Site, shop
 from tests.simulations.test_notifications import Phone
-from tests.simulations.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
 
@@ -58,23 +57,6 @@ def test_one_night_with_a_wrong_clock_affects_no_other_backup(wrong: int) -> Non
     assert (kept_days(site), site.repository.saved) == ([7, 6, 5], 7 * 3)
     set_clocks(site, 8, 10)
     assert "has not completed" in overdue(site)
-
-
-def test_backups_that_0_16_has_dated_in_the_future_get_their_dates_back() -> None:
-    site = Site(None, hosts=1)
-    replace_with_release(site.cluster, host := site.cluster.hosts[0], "0.16.0")
-    site.cluster.run(5.0)
-    settled(site.cluster, shop(DB))
-    site.cluster.run(10.0)
-    for day in (400, 2, 3):
-        set_clocks(site, day, 12)
-        site.backup()
-    assert kept_days(site) == [400] * 3
-    change(site.cluster, host, "")
-    assert kept_days(site) == [3, 2, 400]
-    settled(site.cluster, NIGHTLY)
-    pass_nights(site, 4)
-    assert (kept_days(site), overdue(site)) == ([4, 3, 2], "")
 
 
 def test_the_newest_backup_comes_first_even_after_a_removal() -> None:

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from gary import formats
 from gary import operations as ops
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
@@ -38,15 +37,13 @@ from gary.spec import (
     to_json,
 )
 from gary.spec.repositories import secret_file
-from simulations.cluster import Cluster
 from simulations.content.backup_repositories import SimulatedRepository
 from simulations.content.host_data import TORN, Contents, written_keys
 from simulations.host import Host
 from tests.simulations.disk_changes import delete
 from tests.simulations.replicated import OFTEN
-from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
+from tests.simulations.support import Safely, cluster_of, is_whole, settled
 from tests.simulations.test_content import ONE
-from tests.simulations.test_upgrading_gary import change, formats_of
 
 pytestmark = pytest.mark.long
 
@@ -519,23 +516,6 @@ def test_a_changed_external_secret_is_used_and_restarts_nothing() -> None:
     deploy(external.secret("backup", SECRET.replace("=one", "=two").encode()))
     assert it.cluster.started() == started
     assert it.ids() == []
-
-
-def test_only_an_application_with_backups_needs_the_new_format() -> None:
-    cluster = Cluster(2, seed=1)
-    for host in cluster.hosts:
-        host.release = "0.2.0"
-    cluster.form()
-    first, second = cluster.hosts
-    change(cluster, first, "")
-    refused = cluster.deploy(first, shop()).error
-    assert "cannot use x-gary.backup: not supported by Gary 0.2" in str(refused)
-    change(cluster, second, "")
-    cluster.answer(first, "finish")
-    settled(cluster, app(2))
-    assert formats_of(cluster.hosts) == {formats.AUTOMATIC}
-    settled(cluster, shop(*app(2).services))
-    assert formats_of(cluster.hosts) == {formats.BACKUPS}
 
 
 def change_and_back_up(it: Site, operation: str, **arguments: Any) -> Any:

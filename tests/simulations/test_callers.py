@@ -12,7 +12,7 @@ from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, error_in
 from gary.operations import OPERATIONS
 from gary.roles import Role
-from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled
+from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled, soak
 
 _VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
@@ -61,35 +61,7 @@ PERMITTED = {
     """,
 }
 ROLES = [str(role) for role in Role]
-AFTER_0_14 = {
-    *_NOTIFY.split(),
-    "accept",
-    "accept_findings",
-    "check_addresses",
-    "check_grant",
-    "drill",
-    "run_check",
-    "measure_live",
-    "revoke_key",
-    "end_run",
-    "export_ca",
-    "export_data",
-    "export_left_data",
-    "report_left_data",
-    "import_ca",
-    "grant_cluster",
-    "grant_role",
-    "identify_image",
-    "inspect_images",
-    "lock_repository_creation",
-    "plan_expulsion",
-    "search_project",
-    "layer_files",
-    "search_data",
-    "end_left_groups",
-    "share_notices",
-    "share_losses",
-}
+AFTER_0_17 = {"layer_files"}
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
 )
@@ -99,7 +71,7 @@ class Scene:
     """``target`` and ``member`` run ``shop``. ``other`` has joined later, and relays the signed commands."""
 
     def __init__(self, release, caller):
-        self.cluster = cluster = cluster_of(3, 1, upgraded_from=release)
+        self.cluster = cluster = cluster_of(3, 1)
         self.target, self.member, self.other = cluster.hosts
         cluster.answer(self.other, "drain", {})
         settled(cluster, app(2, resilience=2))
@@ -180,7 +152,7 @@ def test_every_role_is_tried_and_every_operation_has_a_caller():
 @pytest.mark.parametrize(
     ("caller", "release"),
     [(caller, "") if caller in ("member", "viewer") else long(caller, "") for caller in PERMITTED]
-    + [long(caller, "0.14.0") for caller in PERMITTED if caller != "key socket"],
+    + [soak(caller, "0.17.0") for caller in PERMITTED if caller != "key socket"],
 )
 def test_a_caller_may_run_exactly_its_operations(caller, release):
     scene, accepted, last = Scene(release, caller), set(), "leave" if caller == "socket" else "remove"
@@ -188,5 +160,5 @@ def test_a_caller_may_run_exactly_its_operations(caller, release):
         error = scene.error(caller, name)
         if error is None or not _REFUSAL.search(error.message):
             accepted.add(name)
-    unknown = set() if not release else set(OPERATIONS) if caller.split()[0] in ROLES else AFTER_0_14
+    unknown = AFTER_0_17 if release else set()
     assert accepted == set(PERMITTED[caller].split()) - unknown

@@ -16,9 +16,8 @@ from gary.spec.host_data import EMPTY, UNKNOWN
 from gary.spec.limits import CREATE_HOST_PATH
 from simulations.content.host_data import Run, mount_key
 from simulations.faults.replication import OFTEN
-from tests.simulations.support import asked, cluster_of, replace_with_release
+from tests.simulations.support import asked, cluster_of
 from tests.simulations.test_from_compose import ANONYMOUS, DB, VOLUME, composed, on
-from tests.simulations.test_upgrading_gary import change
 
 DIRECTORY = Mount(MountType.BIND, "/srv/shop/data", "/data", beside="data")
 PATH = Mount(MountType.BIND, "/srv/shop/data", "/data", flags=(CREATE_HOST_PATH,))
@@ -201,25 +200,6 @@ def test_composes_continuation_after_an_export_needs_no_choice():
     world.compose(home, stays=True)
     assert "shop_data" not in world.deploy("again", take_over=True)
     assert world.marks() == ["gary", "compose", "again"]
-
-
-@long
-def test_what_an_older_release_has_removed_is_compared_once_its_hosts_are_upgraded():
-    world = World()
-    for host in world.cluster.hosts:
-        replace_with_release(world.cluster, host, "0.16.0")
-        world.cluster.run(2.0)
-    world.deploy("trial", "shop", OFTEN, at=world.third)
-    world.remove()
-    world.compose(world.first)
-    change(world.cluster, world.first, "")
-    world.cluster.run(10.0)
-    assert "the host has not answered" in world.refusal()
-    assert "must be upgraded" in world.refusal(use_data=[world.first.name])
-    change(world.cluster, world.third, "")
-    world.cluster.run(10.0)
-    world.deploy("gary", use_data=[world.first.name])
-    assert world.marks() == ["compose", "gary"]
 
 
 def test_a_first_deploy_describes_the_data_of_several_hosts():

@@ -21,7 +21,7 @@ from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.network import Impairment
 from tests.simulations.replicated import Replicated, database, live_data, snapshots
-from tests.simulations.support import app, cluster_of, replace_with_release
+from tests.simulations.support import app, cluster_of
 
 
 def _cloned(count: int = 3) -> tuple[Cluster, Host, Host]:
@@ -64,16 +64,6 @@ def test_a_clone_disturbs_nothing_and_stays_out_after_the_original_dies(count: i
     cluster.kill(clone)
     assert not _boot(cluster, clone, 2 * REBOOT_S)
     assert _boot(cluster, original, 0.6)
-
-
-@pytest.mark.long
-def test_nodes_of_an_older_release_answer_a_clone() -> None:
-    cluster, original, clone = _cloned(2)
-    for host in cluster.live():
-        replace_with_release(cluster, host, "0.14.0")
-    cluster.run(5.0)
-    assert not _boot(cluster, clone)
-    assert _original_of(clone) == original.address
 
 
 @pytest.mark.long

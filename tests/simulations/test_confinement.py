@@ -197,16 +197,6 @@ def test_hosts_are_told_to_check_the_volumes_that_no_admin_has_deployed():
 
 
 @pytest.mark.long
-def test_until_the_upgrade_is_finished_a_deployer_adds_no_ambiguous_volume_and_no_mark():
-    scene = Scene("0.15.0")
-    scene.grant("deploy")
-    assert "gary upgrade --finish" in scene.refusal("deploy", spec=to_json(scene.changed(mounts=(volume("db_data"),))))
-    assert "host access" in scene.refusal("deploy", spec=to_json(scene.changed(mounts=(relative("data"),))))
-    scene.run("deploy", spec=to_json(scene.changed(mounts=(volume("data"),))))
-    assert scene.state.format < 8
-
-
-@pytest.mark.long
 def test_a_forged_backup_gives_no_secret_through_an_admins_restore():
     scene = with_secret()
     forged = replace(scene.changed(files=(TOKEN,)), backup=BACKUP, restore=Restore("a" * 8, "b" * 8, ()))

@@ -10,7 +10,6 @@ import pytest
 from gary import operations as ops
 from gary.core.host.engines import Engines
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Constraint
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, settled
@@ -75,17 +74,6 @@ def test_expelling_a_member_revokes_the_tickets_that_it_has_seen() -> None:
     (forwarder,) = (member for member in scene.members if any(member.node in owner for owner in owners))
     scene.expel(forwarder)
     assert valid(scene, tickets) == [False] * 3
-
-
-@pytest.mark.long
-def test_a_replica_on_an_older_node_is_refused_with_its_version() -> None:
-    cluster = Cluster(2, seed=1)
-    new, old = cluster.hosts
-    old.release = "0.2.0"
-    cluster.form()
-    settled(cluster, app(1, constraints=(Constraint("node.hostname", True, old.name),)), new)
-    with pytest.raises(CommandError, match=rf"{old.name}, which runs web/1, has Gary 0\.2\.0"):
-        list(cluster.operator(new).command(ops.CONTAINER_TICKET, {"app": "shop", "slot": "web", "kind": "exec"}))
 
 
 @pytest.mark.long

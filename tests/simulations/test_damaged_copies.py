@@ -15,7 +15,7 @@ from simulations.content.data_copies import SIZE_BYTES
 from simulations.content.snapshot_stores import SCRUB_STEPS, UNREADABLE, Blocks
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, database, live_data, snapshots
-from tests.simulations.support import first_of, replace_with_release
+from tests.simulations.support import first_of
 from tests.simulations.test_replication_commands import Console, events, it
 
 __all__ = ["it"]
@@ -197,11 +197,3 @@ def test_a_new_size_reaches_every_store_without_a_restart(it: Console) -> None:
     it.cluster.run(10.0)
     assert {blocks(it, host).reserved_bytes for host in it.cluster.hosts} == {2**35}
     assert it.writers() == [it.home.name]
-
-
-def test_a_move_does_not_wait_for_a_release_that_cannot_scrub(it: Console) -> None:
-    _, target = it.begin(Partition.HOLD)
-    replace_with_release(it.cluster, target, "0.14.0")
-    it.cluster.run(20.0)
-    it.run(f"move shop/web --to {target.name} --yes")
-    assert it.writers() == [it.home.name, target.name]

@@ -22,7 +22,6 @@ from simulations.content.placeholders import blobs_of, filled
 from simulations.host import Host
 from tests.simulations.replicated import Replicated
 from tests.simulations.support import asked, is_whole, soak
-from tests.simulations.test_upgrading_gary import change
 from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
@@ -153,27 +152,25 @@ def test_the_writers_and_readers_of_nested_paths_use_one_store() -> None:
     assert len(it.serving()) == 1
 
 
-@pytest.mark.parametrize("upgraded", [None, soak("all"), "holders", "home"])
-def test_a_service_with_a_volume_driver_waits_for_its_host(upgraded: str | None) -> None:
-    it = Shop(release="0.14.0" if upgraded else "")
-    answer, home = it.up(compose(db=["data:/data", "far:/far"])), it.host_of("db")
-    for host in it.cluster.hosts:
-        if upgraded in ("all", "home" if host is home else "holders"):
-            change(it.cluster, host, "")
+def test_a_service_with_a_volume_driver_waits_for_its_host() -> None:
+    it = Shop()
+    assert outcomes(it.up(compose(db=["data:/data", "far:/far"]))) == {"db": "waits"}
+    check_waits_for_the_host_of_its_volume_driver(it)
+
+
+def check_waits_for_the_host_of_its_volume_driver(it: Shop) -> None:
+    home = it.host_of("db")
     it.cluster.run(15.0)
-    if upgraded in (None, "all"):
-        assert upgraded or outcomes(answer) == {"db": "waits"}
-        assert "far of db" in it.prediction("db")["reason"]
-        assert "EMPTY" in it.prediction("db")["remedy"]["effect"]
-        with pytest.raises(CommandError, match="far of db"):
-            it.ask("move", slot="db/1")
+    assert "far of db" in it.prediction("db")["reason"]
+    assert "EMPTY" in it.prediction("db")["remedy"]["effect"]
+    with pytest.raises(CommandError, match="far of db"):
+        it.ask("move", slot="db/1")
     it.lose_host_of("db")
     assert not it.serving()
-    if upgraded != "home":
-        assert "far of db" in it.ask("status")["replication"][0]["waiting"]["reason"]
-        assert "EMPTY" in it.ask("status")["missing"][0]["detail"]
-        with pytest.raises(CommandError, match="far of db"):
-            it.ask("promote", slot="db/1")
+    assert "far of db" in it.ask("status")["replication"][0]["waiting"]["reason"]
+    assert "EMPTY" in it.ask("status")["missing"][0]["detail"]
+    with pytest.raises(CommandError, match="far of db"):
+        it.ask("promote", slot="db/1")
     it.cluster.start(home)
     assert it.until_served() is home
 

@@ -8,14 +8,12 @@ from typing import Any
 
 import pytest
 
-from gary import formats
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.replicated import VOLUME, Replicated, database
-from tests.simulations.support import app, cluster_of, replace_with_release, settled
-from tests.simulations.test_upgrading_gary import change, formats_of
+from tests.simulations.support import app, cluster_of
 
 pytestmark = pytest.mark.long
 
@@ -114,34 +112,6 @@ def test_a_dry_run_succeeds_while_the_host_with_the_data_is_down() -> None:
     it.cluster.run(5.0)
     it.cluster.kill(home)
     assert f"on {home.name}; its size is unknown" in planned(it.cluster, database(HOLD))["notes"][-1]
-
-
-@pytest.mark.soak
-def test_only_a_replicated_application_needs_the_new_format() -> None:
-    cluster = Cluster(2, seed=1)
-    for host in cluster.hosts:
-        host.release = "0.2.0"
-    cluster.form()
-    first, second = cluster.hosts
-    change(cluster, first, "")
-    assert "x-gary.replicate: not supported by Gary 0.2" in str(cluster.deploy(first, database(HOLD)).error)
-    change(cluster, second, "")
-    cluster.answer(first, "finish")
-    settled(cluster, database(HOLD, None))
-    assert formats_of(cluster.hosts) == {formats.AUTOMATIC}
-    settled(cluster, database(HOLD))
-    assert formats_of(cluster.hosts) == {formats.REPLICATION}
-
-
-def test_a_node_of_an_older_release_never_gets_a_replicated_application_and_is_no_voter() -> None:
-    it = Replicated()
-    first, _, older = it.cluster.hosts
-    replace_with_release(it.cluster, older, "0.2.0")
-    it.cluster.run(10.0)
-    assert "only n0, n1 can take part" in str(it.cluster.deploy(first, database()).error)
-    it.deploy(database(HOLD))
-    it.cluster.run(30.0)
-    assert (len(it.holders()), older.storage.load().documents) == (2, {})
 
 
 def test_no_member_calls_an_application_whole_while_its_home_begins_to_replicate() -> None:

@@ -28,7 +28,7 @@ from gary.spec import (
 )
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import Safely, app, asked, cluster_of, first_of, is_whole, per_host, runs, settled
+from tests.simulations.support import Safely, app, asked, cluster_of, is_whole, per_host, runs, settled
 from tests.simulations.traffic import traffic_of
 
 pytestmark = pytest.mark.long
@@ -278,31 +278,15 @@ def test_a_drain_survives_a_restart_of_the_drained_agent() -> None:
     assert "n1" not in per_host(cluster)
 
 
-def test_a_node_that_is_unknown_down_or_too_old_cannot_be_drained() -> None:
+def test_a_node_that_is_unknown_or_down_cannot_be_drained() -> None:
     cluster = Cluster(3, 1)
-    first, old, down = cluster.hosts
-    old.release = "0.2.0"
+    first, _, down = cluster.hosts
     cluster.form()
     cluster.kill(down)
     cluster.run(15.0)
 
     assert error_of(cluster, first, "drain", node="n9").code is ErrorCode.NOT_FOUND
     assert error_of(cluster, first, "drain", node="n2").code is ErrorCode.UNAVAILABLE
-    assert error_of(cluster, first, "drain", node="n1").hint == "upgrade Gary on that node to 0.14.0 or later"
-
-
-@pytest.mark.parametrize("release", first_of("0.2.0", "0.1.0"))
-def test_older_agents_take_over_from_a_drained_node_and_give_it_nothing(release: str) -> None:
-    cluster = Cluster(3, 1)
-    first, second, new = cluster.hosts
-    first.release = second.release = release
-    cluster.form()
-    settled(cluster, Spec("shop", (replace(ANONYMOUS, replicas=3), WEB)))
-
-    cluster.answer(new, "drain")
-    settled(cluster, Spec("shop", (replace(ANONYMOUS, replicas=3), replace(WEB, replicas=6))))
-
-    assert [slot[:2] for slot, where in cluster.running().items() if "n2" in where] == ["db"]
 
 
 def test_a_node_without_the_ca_key_drains_another_only_for_an_operator_of_the_cluster() -> None:

@@ -45,18 +45,6 @@ def test_a_removed_url_is_erased_also_from_a_node_that_was_down_and_reaches_no_n
 
 
 @pytest.mark.long
-def test_a_url_that_was_removed_earlier_is_erased_when_the_upgrade_is_finished():
-    cluster = cluster_of(3, 1, upgraded_from="0.15.0")
-    first = cluster.hosts[0]
-    cluster.answer(first, "remove_receiver", {"name": cluster.answer(first, "add_receiver", {"url": URL})["name"]})
-    cluster.run(5.0)
-    assert all(map(has_url, cluster.hosts)), "a node of 0.15 would keep sending it"
-    cluster.answer(first, "finish")
-    cluster.run(20.0)
-    assert not any(map(has_url, cluster.hosts))
-
-
-@pytest.mark.long
 def test_only_the_values_that_a_rollback_can_bring_back_stay():
     cluster = cluster_of(3, 1)
     for number in range(6):

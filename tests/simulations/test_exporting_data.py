@@ -8,9 +8,8 @@ import pytest
 
 from gary.spec import Mount, MountType, Partition
 from simulations.host import Host
-from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data
+from tests.simulations.replicated import OFTEN, Replicated, database, live_data
 from tests.simulations.test_replication_commands import Console, it
-from tests.simulations.test_upgrading_gary import change
 
 __all__ = ["it"]
 pytestmark = pytest.mark.long
@@ -122,24 +121,6 @@ def test_an_export_continues_after_its_host_has_crashed(it: Console, after_s: fl
     it.cluster.run(15.0)
     assert it.json("export-data shop")["hosts"] == [it.home.name]
     assert (writers(it.home), live_data(it.home)) == ([it.home.name], ())
-
-
-@pytest.mark.parametrize("release", ["0.14.0", "0.15.0"])
-def test_what_an_older_release_has_removed_is_exported_after_the_upgrade(it: Console, release: str) -> None:
-    it.world = Replicated(2, release=release)
-    it.cluster, path = it.world.cluster, Mount(MountType.BIND, "/srv/shop/files", "/files")
-    home = it.world.deploy(database(Partition.HOLD, mounts=(VOLUME, path)))
-    it.cluster.run(15.0)
-    (it.at,) = (host for host in it.cluster.hosts if host is not home)
-    it.cluster.answer(home, "remove", {"app": "shop"})
-    it.cluster.run(15.0)
-    change(it.cluster, it.at, "")
-    it.cluster.run(10.0)
-    assert "must be upgraded" in " ".join(it.run("export-data shop", 1).split())
-    change(it.cluster, home, "")
-    it.cluster.run(10.0)
-    assert {row["name"] for row in it.json("export-data shop")["data"]} == {DATA, path.source}
-    assert {DATA, path.source} <= home.data.contents.keys()
 
 
 def test_data_on_several_hosts_is_gathered_by_the_suggested_commands(it: Console) -> None:

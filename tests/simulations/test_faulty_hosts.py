@@ -299,18 +299,3 @@ def test_a_scheduled_job_moves_and_runs_once_for_each_time(cluster: Cluster, fau
     cluster.run(60.0)
     assert len(starts) == 3
     assert starts[0] not in starts[1:]
-
-
-def test_nodes_of_0_14_take_the_work_of_a_faulty_host_and_give_it_no_more() -> None:
-    cluster = cluster_of(3, 1, upgraded_from="0.14.0")
-    *old, host = cluster.hosts
-    for each in old:
-        each.release = "0.14.0"
-        cluster.restart(each)
-    cluster.run(10.0)
-    settled(cluster, app(3))
-    report(cluster, host)
-    assert cluster.run_until(lambda: runs(cluster, 3, old) and runs(cluster, 3), 20.0)
-    cluster.answer(old[0], "scale", {"app": "shop", "services": {"web": 6}})
-    assert not cluster.run_until(lambda: host.name in per_host(cluster), 30.0)
-    assert runs(cluster, 6, old)

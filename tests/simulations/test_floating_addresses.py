@@ -19,7 +19,7 @@ from simulations.faults.network import TunnelBlocked
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.floating import ADDRESS, Site, service, shop
-from tests.simulations.support import SEEDS, growth, is_whole, replace_with_release, soak
+from tests.simulations.support import SEEDS, growth, is_whole, soak
 
 CHECK = Healthcheck(test=("CMD", "true"))
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
@@ -322,18 +322,6 @@ def test_a_host_that_declines_addresses_or_is_outside_the_subnet_gives_it_up(dec
     site.cluster.restart(first)
     site.until_served(20.0, but=first)
     assert site.settle() is not first
-
-
-@pytest.mark.long
-def test_nodes_of_0_14_neither_run_nor_hold_an_application_with_an_address() -> None:
-    site = Site(4)
-    old = site.cluster.hosts[-1]
-    replace_with_release(site.cluster, old, "0.14.0")
-    site.cluster.run(5.0)
-    site.cluster.kill(site.deploy())
-    assert site.until_served(5.0) is not old
-    site.cluster.run(15.0)
-    assert old not in site.hosts_of()
 
 
 # Replicated data

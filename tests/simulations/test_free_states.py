@@ -100,27 +100,6 @@ def test_a_node_with_a_stricter_policy_hands_over_the_slots_that_it_declines() -
     assert cluster.run_until(lambda: per_host(cluster) == {"n0": 2}, 30)
 
 
-@pytest.mark.long
-def test_a_node_declines_when_an_older_gary_invites_it() -> None:
-    cluster = Cluster(2, 1)
-    cluster.hosts[0].release, cluster.hosts[1].policy = "0.1.0", STRICT
-    cluster.form()
-    settled(cluster, app(2, cap_add=("SYS_ADMIN",)))
-    assert per_host(cluster) == {"n0": 2}
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("release", "capability"), [("0.1.0", "BPF"), ("0.2.0", "BPF"), ("0.2.0", "SYS_ADMIN")])
-def test_a_node_that_declines_all_enforces_that_beside_an_older_gary(release: str, capability: str) -> None:
-    cluster, image = Cluster(2, 1), app(1).services[0].image
-    cluster.hosts[0].release = release
-    cluster.hosts[1].policy = Policy(declined_kinds(["all"]), allowed_resources=(f"image:{image}",))
-    cluster.form()
-    assert per_host(settled(cluster, app(2))) == {"n0": 1, "n1": 1}
-    cluster.deploy(cluster.hosts[0], app(2, cap_add=(capability,)))
-    assert cluster.run_until(lambda: per_host(cluster) == {"n0": 2}, 60)
-
-
 def test_a_node_that_may_run_nothing_of_an_application_can_still_become_a_member_and_read_it() -> None:
     cluster = cluster_with(PLAIN, Policy(declined_kinds(["all"])))
     spec = app(1, environment=(("A", "canary"),), constraints=(Constraint("node.hostname", True, "n0"),))

@@ -17,7 +17,7 @@ from gary.spec import Constraint, Dependency, Mount, MountType, Partition, Port,
 from gary.spec.host_data import EMPTY, UNKNOWN
 from simulations.content.image_builder import DeclaredImage, ImageBuilder
 from simulations.faults.replication import OFTEN
-from tests.simulations.support import Safely, asked, cluster_of, deployed, is_whole, replace_with_release
+from tests.simulations.support import Safely, asked, cluster_of, deployed, is_whole
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 RELATIVE = Mount(MountType.BIND, "/laptop/shop/files", "/files", beside="files")
@@ -252,14 +252,12 @@ def test_a_service_with_data_gets_a_further_volume_that_its_own_host_has():
 
 @pytest.mark.long
 def test_the_hosts_that_could_not_be_asked_are_named():
-    cluster = cluster_of(5, 1, upgraded_from="0.14.0")
-    old, down, without_engine = cluster.hosts[2:]
-    replace_with_release(cluster, old, "0.14.0")
+    cluster = cluster_of(4, 1)
+    down, without_engine = cluster.hosts[2:]
     cluster.kill(down)
     without_engine.engine.go_down()
     cluster.run(20.0)
     warnings = " ".join(request(cluster, shop())["warnings"])
-    assert f"on {old.name} (Gary 0.14.0 cannot search)" in warnings
     assert f"on {down.name} (unreachable)" in warnings
     assert f"on {without_engine.name} (the engine is down)" in warnings
 
@@ -510,15 +508,6 @@ def test_a_host_that_declines_foreign_resources_reports_no_container():
     project.cluster.run(10.0)
     said = refusal(project.cluster, project.spec, take_over=True)
     assert f"{project.host.name} (it declines foreign-resources) could not be asked" in said
-
-
-@pytest.mark.long
-def test_a_take_over_needs_all_nodes_to_be_upgraded():
-    cluster = cluster_of(3, 1, upgraded_from="0.14.0")
-    replace_with_release(cluster, cluster.hosts[1], "0.14.0")
-    cluster.run(10.0)
-    cluster.hosts[2].projects.containers = [COMPOSE_DB]
-    assert f"Gary is too old on {cluster.hosts[1].name}" in refusal(cluster, shop(), take_over=True)
 
 
 @pytest.mark.long

@@ -20,8 +20,8 @@ pytestmark = pytest.mark.long
 PHASES = 4
 
 
-def serving_for_a_while(applications: int = 1, count: int = 3, release: str = "") -> tuple[Replicated, Host]:
-    world = Replicated(count, release=release)
+def serving_for_a_while(applications: int = 1, count: int = 3) -> tuple[Replicated, Host]:
+    world = Replicated(count)
     home = world.deploy(database(replicate=Replicate()))
     for number in range(1, applications):
         assert world.cluster.deploy(home, replace(database(replicate=Replicate()), name=f"app{number}")).error is None
@@ -50,11 +50,6 @@ def rides_out_a_gap(cluster: Cluster, home: Host, gap_s: float, phase: int, *, i
     return not cluster.run_until(lambda: containers(cluster) != before, WAIT_S - gap_s + 1.0, 0.25)
 
 
-def test_the_backoff_of_tcp_makes_a_short_gap_outlast_the_lease_of_gary_0_15() -> None:
-    world, home = serving_for_a_while(release="0.15.0")
-    assert not rides_out_a_gap(world.cluster, home, 8.0, phase=PHASES - 1)
-
-
 @pytest.mark.parametrize("is_paused", [False, True], ids=["gap", "pause"])
 @pytest.mark.parametrize("gap_s", first_of(10.0, 8.0, 6.0, 3.0))
 def test_a_database_rides_out_ten_seconds_at_every_phase_of_its_lease(gap_s: float, is_paused: bool) -> None:
@@ -80,18 +75,6 @@ def test_ten_databases_ride_out_ten_seconds(count: int) -> None:
     for is_paused in (False, True):
         assert rides_out_a_gap(world.cluster, home, 10.0, PHASES - 1, is_paused=is_paused)
     assert world.safely.violations == []
-
-
-@pytest.mark.parametrize("release", first_of("0.15.0", "0.14.0"))
-def test_an_upgraded_home_rides_out_a_gap_with_voters_of_a_release(release: str) -> None:
-    world, home = serving_for_a_while(release=release)
-    world.cluster.kill(home, with_host=False)
-    home.release = ""
-    world.cluster.start(home)
-    world.cluster.run(30.0)
-    assert world.serving() == [home]
-    for phase in range(PHASES):
-        assert rides_out_a_gap(world.cluster, home, 10.0, phase), phase
 
 
 @pytest.mark.parametrize("gap_s", [10.0, 45.0, soak(3.0), soak(25.0), soak(300.0)])

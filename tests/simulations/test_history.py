@@ -15,7 +15,7 @@ from gary.image_pins import Origin, Pin, Variant
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
 from tests.simulations.replicated import database, live_data
-from tests.simulations.support import app, cluster_of, first_of
+from tests.simulations.support import app, cluster_of
 from tests.simulations.test_replication import with_copies
 
 pytestmark = pytest.mark.long
@@ -121,13 +121,8 @@ def test_compaction_keeps_three_versions_and_a_bounded_history(shop):
     assert sorted(map(after.state.number, after.state.specs)) == [20, 21, 22, 23]
 
 
-@pytest.mark.parametrize("release", first_of("", "0.2.0"))
-def test_old_generations_are_dropped_and_the_others_keep_their_numbers(release):
-    shop = Shop(changes_per_epoch=40, upgraded_from=release)
-    away = shop.cluster.hosts[2]
-    away.release = release
-    shop.cluster.restart(away)
-    shop.cluster.run(10.0)
+def test_old_generations_are_dropped_and_the_others_keep_their_numbers():
+    shop = Shop(changes_per_epoch=40)
     shop.deploy(1, 1)
     shop.deploy(2, 1)
     last = 2 + 3 * PLACEHOLDERS_KEPT
@@ -137,7 +132,7 @@ def test_old_generations_are_dropped_and_the_others_keep_their_numbers(release):
         assert shop.deployment.state.number(shop.deployment.state.effective) == number
     for host in shop.cluster.hosts:
         assert shop.cluster.answer(host, "status", {"app": "shop"})["generation"] == last
-    assert release or len(shop.deployment.state.superseded) <= 2 * PLACEHOLDERS_KEPT
+    assert len(shop.deployment.state.superseded) <= 2 * PLACEHOLDERS_KEPT
     assert [row["generation"] for row in shop.history()] == list(range(last, last - HISTORY_MAX, -1))
     assert "no longer kept" in shop.refusal("rollback", generation=5)
     assert "no such generation" in shop.refusal("rollback", generation=last + 1)

@@ -87,7 +87,7 @@ def test_a_service_waits_for_the_host_with_its_directory():
 
 @pytest.mark.long
 def test_a_running_service_gets_its_home_at_the_upgrade():
-    it = Shop(release="0.16.0")
+    it = Shop(release="0.17.0")
     deploy_as_before(it, shop(db=[f"{MYSQL}:/data"]), heals=["db"])
     upgrade_without_a_restart(it)
     assert [row["source"] for row in it.ask("status")["data"]] == [MYSQL]
@@ -97,7 +97,7 @@ def test_a_running_service_gets_its_home_at_the_upgrade():
 
 @pytest.mark.long
 def test_the_upgrade_leaves_two_writers_of_a_path_on_their_hosts_and_a_deploy_does_not_choose():
-    it, spec = Shop(release="0.16.0"), shop(one=[f"{MYSQL}:/data"], two=[f"{MYSQL}:/data"], web=[f"{MYSQL}:/data:ro"])
+    it, spec = Shop(release="0.17.0"), shop(one=[f"{MYSQL}:/data"], two=[f"{MYSQL}:/data"], web=[f"{MYSQL}:/data:ro"])
     deploy_as_before(it, spec, heals=["one", "two"])
     assert it.host_of("one") is not it.host_of("two")
     upgrade_without_a_restart(it)
@@ -109,7 +109,7 @@ def test_the_upgrade_leaves_two_writers_of_a_path_on_their_hosts_and_a_deploy_do
 
 @pytest.mark.long
 def test_the_upgrade_adds_no_directory_to_replicated_data():
-    it, keys = Shop(release="0.16.0"), {"volumes": ["data:/data", f"{MYSQL}:/more"], "x-gary": {"replicate": True}}
+    it, keys = Shop(release="0.17.0"), {"volumes": ["data:/data", f"{MYSQL}:/more"], "x-gary": {"replicate": True}}
     deploy_as_before(it, shop(db=keys), heals=[])
     upgrade_without_a_restart(it)
     assert all(MYSQL in host.files.own for host in it.cluster.hosts)

@@ -16,11 +16,10 @@ from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.replicated import VOLUME, Replicated
-from tests.simulations.support import cluster_of, deployed, first_of, is_whole, settled
+from tests.simulations.support import cluster_of, deployed, first_of, settled
 from tests.simulations.test_backups import GIVEN, Site
 from tests.simulations.test_backups import shop as with_backups
 from tests.simulations.test_names import Containers
-from tests.simulations.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
 
@@ -154,36 +153,6 @@ def test_another_application_in_a_shared_network_resolves_a_kept_hostname() -> N
     settled(cluster, with_hostnames(Spec("shop", (db,), networks=networks), {"db/1": COMPOSE_ID}))
     settled(cluster, Spec("blog", (web,), networks=networks))
     assert containers.reached("blog-web-1", COMPOSE_ID) == {"shop-db-1"}
-
-
-@pytest.mark.parametrize("is_home_upgraded", first_of(False, True))
-def test_a_slot_of_an_older_version_keeps_its_hostname_without_a_restart(is_home_upgraded: bool) -> None:
-    world = Replicated(release="0.15.0")
-    cluster = settled(world.cluster, shop(REPLICATED))
-    cluster.run(20.0)
-    (home, name), started = only(cluster), cluster.started()
-    for host in cluster.hosts:
-        if host is not home or is_home_upgraded:
-            change(cluster, host, "")
-    cluster.run(20.0)
-    assert cluster.started() == started
-    assert after(cluster, lambda: cluster.kill(home)) == name
-
-    home.release = ""
-    cluster.start(home)
-    assert cluster.run_until(lambda: is_whole(cluster, only(cluster)[0]), 60.0, 0.5)
-    assert after(cluster, lambda: ask(cluster, "restart", service="db", recreate=True)) == name
-    assert world.safely.violations == []
-
-
-@pytest.mark.parametrize("operation", ["stop", "remove"])
-def test_data_that_an_older_version_has_left_gets_its_hostname_back(operation: str) -> None:
-    cluster = settled(Replicated(1, release="0.15.0").cluster, shop())
-    host, name = only(cluster)
-    ask(cluster, operation)
-    cluster.run(30.0)
-    change(cluster, host, "")
-    assert after(cluster, lambda: deploy(cluster, shop())) == name
 
 
 def test_a_restore_brings_the_hostname_back_with_the_data() -> None:

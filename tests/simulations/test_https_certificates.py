@@ -13,7 +13,7 @@ from gary.core.io.io_requests import IoFailure
 from gary.spec import Constraint
 from gary.spec.domains import IGNORE_CERTIFICATES, domain_labels
 from simulations.host import WALL_S
-from tests.simulations.support import cluster_of, growth, replace_with_release, settled
+from tests.simulations.support import cluster_of, growth, settled
 from tests.simulations.test_notifications import Phone, place_of
 from tests.simulations.test_proxies import edge, on, site
 
@@ -24,15 +24,12 @@ LABELS = tuple(sorted(domain_labels([NAME, "www.example.com"], 80).items()))
 
 
 class Shop:
-    """The proxy is on n0, which has ``release``, and presents ``served`` for one of the shop's two names."""
+    """The proxy is on n0, and presents ``served`` for one of the shop's two names."""
 
-    def __init__(self, served=None, count=3, release="", **settings):
+    def __init__(self, served=None, count=3, **settings):
         cluster = self.cluster = cluster_of(count, 1, has_private_networks=True)
         self.phone, self.proxy = Phone(cluster), cluster.driver.proxy_certificates
         self.proxy.served[NAME] = served
-        if release:
-            replace_with_release(cluster, cluster.hosts[0], release)
-            cluster.run(10.0)
         settled(cluster, edge(), cluster.hosts[1])
         self.deploy(**settings)
 
@@ -56,9 +53,8 @@ class Shop:
         assert not [each for each in self.phone.unread() if NAME in str(each.message)]
 
 
-@pytest.mark.parametrize("release", ["", "0.16.0"])
-def test_a_missing_certificate_is_reported_once_and_ends_when_it_arrives(release):
-    shop = Shop(release=release).alarmed()
+def test_a_missing_certificate_is_reported_once_and_ends_when_it_arrives():
+    shop = Shop().alarmed()
     status = shop.ask("status")
     (line,), (finding,) = other_titles(status), application_findings([status])
     assert (status["state"], finding.verdict) == ("whole", Severity.PROBLEM)

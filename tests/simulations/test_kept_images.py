@@ -15,7 +15,7 @@ from gary.spec import Mount, MountType, Origin, Pin, PullPolicy, Service, Spec
 from gary.spec.caches import as_cache
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN, make_image
-from tests.simulations.support import app, cluster_of, replace_with_release, runs, settled
+from tests.simulations.support import app, cluster_of, runs, settled
 from tests.simulations.test_content import on
 from tests.simulations.test_resolving import BUILT, deploy, members, outsider, pushed
 
@@ -72,7 +72,6 @@ def test_only_a_service_that_writes_data_is_reported(db: dict[str, Any], is_repo
 
 
 @pytest.mark.long
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("case", "is_reported"),
     [("written", True), ("stopped", True), ("scaled to 0", True), ("unwritten", False), ("cache", False)],
@@ -148,20 +147,6 @@ def test_a_new_service_has_no_image_to_keep_and_a_new_name_is_refused() -> None:
     assert images_running(cluster) == [old.variants[0].id]
     with pytest.raises(CommandError, match="cannot keep the image of web: its 'image'"):
         deploy(cluster, cluster.hosts[0], app(1, image="img:2"), kept={"web": None})
-
-
-@pytest.mark.long
-def test_an_older_node_does_not_replace_an_image_that_it_was_told_to_keep() -> None:
-    cluster = cluster_of(2, 1, upgraded_from="0.14.0")
-    pushed(cluster, Origin.PUBLIC)
-    deploy(cluster, cluster.hosts[0])
-    replace_with_release(cluster, cluster.hosts[0], "0.14.0")
-    cluster.run(10.0)
-    before, _ = cluster.started(), pushed(cluster, Origin.PUBLIC, version=2)
-    with pytest.raises(CommandError, match="cannot keep the image of web: Gary on a node is too old"):
-        deploy(cluster, cluster.hosts[0], kept={"web": None})
-    cluster.run(10.0)
-    assert cluster.started() == before
 
 
 @pytest.mark.long

@@ -75,7 +75,7 @@ def test_a_script_can_repeat_a_take_over_although_the_stop_has_written_a_dump():
 
 @pytest.mark.long
 def test_a_host_that_cannot_list_the_files_is_not_taken_over():
-    cluster = under_compose(SERVER, upgraded_from="0.17.0")
+    cluster = under_compose(SERVER)
     replace_with_release(cluster, cluster.hosts[1], "0.17.0")
     cluster.run(10.0)
     assert f"Gary is too old on {cluster.hosts[1].name}" in refusal(cluster, shop(SERVER), take_over=True)

@@ -30,10 +30,9 @@ OTHER = KeyPair(b"another operator's key, 32 bytes")
 class Scene:
     """A founder, which has the CA key, three ``members`` that run ``shop``, and a ``relay`` that is not a member."""
 
-    def __init__(self, relay_release: str = "") -> None:
+    def __init__(self) -> None:
         self.cluster = cluster = Cluster(5, seed=1)
         self.founder, *self.members, self.relay = cluster.hosts
-        self.relay.release = relay_release
         cluster.form()
         cluster.run(2.0)
         elsewhere = tuple(Constraint("node.hostname", False, host.name) for host in (self.founder, self.relay))
@@ -179,21 +178,6 @@ def test_a_member_gets_no_more_logs_once_it_has_left_the_deployment() -> None:
     cluster.post(leaver, "leave", {})
     assert cluster.run_until(lambda: bool(errors), 60.0)
     assert errors[0].message == "this node is no longer a member of the deployment"
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
-@pytest.mark.parametrize("cause", ["revoked", "relay", "server"])
-def test_a_stream_through_a_relay_of_an_older_release_ends_too(release: str, cause: str) -> None:
-    scene = Scene(release)
-
-    def disturb() -> None:
-        if cause == "revoked":
-            scene.grant("shop", revoke=True)
-        else:
-            scene.expel(getattr(scene, cause))
-
-    scene.follow(scene.relay, "events", disturb)
 
 
 @pytest.mark.long

@@ -183,7 +183,7 @@ def test_a_rebalance_evens_out_memory_and_then_moves_nothing():
 @pytest.mark.long
 def test_a_node_of_the_last_release_takes_a_measured_replica():
     hosts = SmallHosts()
-    replace_with_release(hosts.cluster, hosts.third, "0.16.0")
+    replace_with_release(hosts.cluster, hosts.third, "0.17.0")
     hosts.cluster.run(5.0)
     hosts.deploy("lost", 250, hosts.first)
     hosts.deploy("full", 600, hosts.second)

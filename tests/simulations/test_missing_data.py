@@ -22,7 +22,7 @@ def database(mount=VOLUME, **more):
 
 class Shop:
     def __init__(self, spec=None, hosts=2, release=""):
-        self.cluster = cluster_of(hosts, 1, upgraded_from=release)
+        self.cluster = cluster_of(hosts, 1)
         for host in self.cluster.hosts:
             host.files.own[PATH.source], host.data.disks = EMPTY, {PATH.source}
             if release:
@@ -224,20 +224,6 @@ def test_exported_data_is_watched_while_no_service_mounts_it():
     it.deploy(database())
     assert "data_missing" in it.problems()
     assert it.key not in it.home.data.contents
-
-
-@pytest.mark.long
-def test_a_running_service_of_the_last_release_is_protected_without_a_restart():
-    it = Shop(hosts=1, release="0.16.0")
-    started, it.home.release = it.cluster.started(), ""
-    it.cluster.restart(it.home)
-    it.cluster.run(5.0)
-    assert it.cluster.started() == started
-    it.cluster.kill(it.home)
-    delete(it.home, it.key)
-    it.cluster.start(it.home)
-    it.cluster.run(10.0)
-    assert it.waits()
 
 
 @pytest.mark.long

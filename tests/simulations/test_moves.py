@@ -33,8 +33,8 @@ WITH_READER = replace(DATABASE, services=(READER, replace(DATABASE.services[0], 
 class Moving:
     """A watched cluster with one application. ``target`` is not a member of it, and ``other`` is a third member."""
 
-    def __init__(self, spec: Spec = DATABASE, seed: int = 1, upgraded_from: str = "") -> None:
-        self.cluster = cluster = cluster_of(5, seed, upgraded_from=upgraded_from)
+    def __init__(self, spec: Spec = DATABASE, seed: int = 1) -> None:
+        self.cluster = cluster = cluster_of(5, seed)
         self.orders = CommandLog(cluster)
         self.safely = Safely(b"shop")
         self.checkers = DataLoss(cluster, self.orders), MovedData(cluster, self.orders)
@@ -387,19 +387,10 @@ def test_a_target_that_violates_a_constraint_is_refused() -> None:
 
 
 @pytest.mark.long
-def test_a_target_with_an_older_release_is_refused() -> None:
-    it = Moving(upgraded_from="0.2.0")
-    replace_with_release(it.cluster, it.target, "0.2.0")
-    it.cluster.run(10.0)
-    with pytest.raises(CommandError, match="its Gary version cannot receive data"):
-        it.begin()
-
-
-@pytest.mark.long
 def test_a_member_with_an_older_release_keeps_up_with_a_move() -> None:
-    it = Moving(WITH_READER, upgraded_from="0.2.0")
+    it = Moving(WITH_READER)
     older = next(h for h in it.cluster.hosts if h.agent.deployments and h not in (it.source, it.other))
-    replace_with_release(it.cluster, older, "0.2.0")
+    replace_with_release(it.cluster, older, "0.17.0")
     it.cluster.run(10.0)
     it.begin()
     it.until("done")

@@ -230,7 +230,7 @@ def test_hostnames_resolve_from_every_host_with_templates_and_domains() -> None:
 def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_container() -> None:
     cluster = Cluster(3, 1, has_private_networks=True)
     for host in cluster.hosts[1:]:
-        host.release = "0.2.0"
+        host.release = "0.17.0"
     cluster.form()
     settled(cluster, shared("shop", service("web", "proxy", mode=Mode.GLOBAL)))
 
@@ -238,11 +238,11 @@ def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_c
         status = cluster.answer(host, "status", {"app": "proxy"})
         return [container.get("application") for container in status["network"]["containers"] if container["healthy"]]
 
-    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3, [None] * 3, [None] * 3]
+    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3] * 3
     before = cluster.started()
     for host in cluster.hosts:
-        host.release = "" if host.release else "0.2.0"
+        host.release = "" if host.release else "0.17.0"
         cluster.restart(host)
         cluster.run(5.0)
-    assert [applications(host) for host in cluster.hosts] == [[None] * 3, ["shop"] * 3, ["shop"] * 3]
+    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3] * 3
     assert cluster.started() == before

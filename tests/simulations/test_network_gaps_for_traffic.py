@@ -133,9 +133,9 @@ def test_few_outdated_requests_arrive_after_a_gap_to_delay_the_next_lease(monkey
 
 
 def test_a_replacement_on_a_node_of_the_previous_release_gives_way_to_the_original() -> None:
-    cluster = cluster_of(3, 1, upgraded_from="0.15.0")
+    cluster = cluster_of(3, 1)
     for host in cluster.hosts[1:]:
-        replace_with_release(cluster, host, "0.15.0")
+        replace_with_release(cluster, host, "0.17.0")
     cluster.run(10.0)
     before = containers(settled(settled(cluster, app(3)), app(3, resilience=4)))
     cluster.cut(cluster.hosts[0])

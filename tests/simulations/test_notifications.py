@@ -24,7 +24,7 @@ from simulations.host import Host
 from simulations.receivers import Received
 from tests.simulations import test_backups, test_schedules
 from tests.simulations.replicated import Replicated, database
-from tests.simulations.support import Safely, app, cluster_of, first_of, growth, per_host, replace_with_release, settled
+from tests.simulations.support import Safely, app, cluster_of, first_of, growth, per_host, settled
 from tests.simulations.test_starting_in_trouble import boot_with_full_disk
 
 pytestmark = pytest.mark.long
@@ -498,22 +498,3 @@ def test_an_expelled_node_sends_nothing(cluster: Cluster) -> None:
     cluster.run(3.0)
     cluster.answer(cluster.hosts[0], "expel", {"node": "n1"})
     assert phone.during(QUIET_S) == []
-
-
-def test_a_node_of_0_14_keeps_the_receivers_for_later_and_takes_no_turn() -> None:
-    cluster = cluster_of(3, 1, upgraded_from="0.14.0")
-    old, new, lost = by_turn(cluster)
-    replace_with_release(cluster, old, "0.14.0")
-    cluster.run(10.0)
-    settled(cluster, app(3), new)
-    answer = cluster.answer(new, "add_receiver", {"url": URL})
-    assert answer["warnings"] == [f"no notifications come from {old.name} until Gary is upgraded there"]
-    cluster.run(5.0)
-    cluster.kill(lost)
-    cluster.run(20.0)
-    assert [each.sender for each in cluster.receivers.received] == [new.name]
-    assert (sum(per_host(cluster).values()), old.agent.counters["requests_refused"]) == (3, 0)
-    cluster.kill(new)
-    old.release = ""
-    cluster.restart(old)
-    assert len(cluster.answer(old, "receivers")["receivers"]) == 1

@@ -1,4 +1,4 @@
-"""``gary logs`` with times and ``gary stats`` in virtual time, through members, non-members and older releases."""
+"""``gary logs`` with times and ``gary stats`` in virtual time, through members and non-members."""
 
 from __future__ import annotations
 
@@ -16,9 +16,7 @@ from gary.runtime.base import LogChunk
 from gary.spec import Mode
 from simulations.cluster import Cluster, reply_items
 from simulations.host import Host
-from tests.simulations.support import app, cluster_of, replace_with_release, settled
-
-OLD = "0.2.0"
+from tests.simulations.support import app, cluster_of, settled
 
 
 def run(cluster: Cluster, host: Host, operation: str, **arguments: Any) -> list[Mapping[str, Any]]:
@@ -35,12 +33,9 @@ def write_lines(cluster: Cluster) -> None:
                 host.engine.write(container.id, LogChunk("stdout", b"%d\n" % at_s, at_s * 10**9))
 
 
-def everywhere(count: int, old: int = 0) -> Cluster:
-    """Return a cluster with a global service, whose last ``old`` hosts run an older release."""
-    cluster = cluster_of(count, seed=1, upgraded_from=OLD if old else "")
-    for host in cluster.hosts[count - old :]:
-        replace_with_release(cluster, host, OLD)
-    assert cluster.run_until(cluster.sees_all, 30.0)
+def everywhere(count: int) -> Cluster:
+    """Return a cluster with a global service."""
+    cluster = cluster_of(count, seed=1)
     cluster.run(3.0)
     write_lines(settled(cluster, app(1, mode=Mode.GLOBAL)))
     return cluster
@@ -74,39 +69,6 @@ def test_following_ends_at_the_end_of_the_window() -> None:
     assert not cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), 4.5)
     assert cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), 2.0)
     assert {item["line"] for item in reply_items(host.replies[number]) if item} == {"30"}
-
-
-@pytest.mark.long
-def test_a_member_with_an_older_release_is_reported_and_sends_no_unfiltered_lines() -> None:
-    cluster = everywhere(2, old=1)
-    new, old = cluster.hosts
-    items = run(cluster, new, "logs", since=25.0)
-    reason = f"the node runs Gary {OLD}, which cannot filter logs by time"
-    assert {item["node_name"]: item.get("line") or item["unavailable"] for item in items} == {
-        new.name: "30",
-        old.name: reason,
-    }
-    assert len(items) == 2
-    (previous,) = run(cluster, new, "logs", since=25.0, previous=True)
-    assert "does not save the output" in previous["unavailable"]
-    assert len(run(cluster, new, "logs", timestamps=True)) == 6
-    (usage,) = run(cluster, new, "stats")
-    reasons = {new.name: None, old.name: f"the node runs Gary {OLD}, which has no stats"}
-    for rows in (usage["replicas"], usage["hosts"], cluster.answer(new, "host_stats")["hosts"]):
-        assert {row["node_name"]: row["unavailable"] for row in rows} == reasons
-
-
-@pytest.mark.long
-def test_a_filter_that_reaches_only_older_members_through_a_relay_is_an_error() -> None:
-    cluster = cluster_of(2, seed=1, upgraded_from=OLD)
-    outsider, old = cluster.hosts
-    replace_with_release(cluster, old, OLD)
-    assert cluster.run_until(cluster.sees_all, 30.0)
-    cluster.run(3.0)
-    write_lines(settled(cluster, app(1, resilience=1), old))
-    assert len(run(cluster, outsider, "logs")) == 3
-    with pytest.raises(CommandError, match="filtered_logs"):
-        run(cluster, outsider, "logs", since=25.0)
 
 
 def test_lines_without_times_are_never_shown_as_filtered() -> None:

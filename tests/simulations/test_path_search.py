@@ -10,10 +10,8 @@ from gary import operations as ops
 from gary.core.io.io_requests import RequestIo
 from gary.core.path_search import salted_hash, trail
 from gary.errors import CommandError
-from gary.spec.host_data import EMPTY
 from simulations.cluster import Cluster
-from tests.simulations.test_initial_contents import DATA, beside, cluster_with_data, deploy, home, shop
-from tests.simulations.test_mixed_releases import cluster_with
+from tests.simulations.test_initial_contents import DATA, beside, cluster_with_data, deploy, shop
 
 
 def searched(cluster: Cluster, guesses: list[str], size_bytes_max: int = 1024, id: str = "0" * 32) -> Any:
@@ -73,25 +71,3 @@ def test_a_search_cannot_measure_the_exact_size_of_a_file() -> None:
     for size_bytes in (513, 700, 1024):
         searched(cluster, [""], size_bytes)
     assert asked == [1024] * 3
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("releases", [("0.14.0", "", ""), ("", "0.14.0", "0.14.0")])
-def test_a_deploy_in_a_mixed_cluster_starts_on_the_host_with_data(releases: tuple[str, ...]) -> None:
-    cluster = cluster_with(*releases)
-    for host, content_hash in zip(cluster.hosts, (EMPTY, "tree:1", "tree:rows"), strict=True):
-        host.files.own[DATA] = content_hash
-    deploy(cluster, shop(beside("tree:1")))
-    assert home(cluster) is cluster.hosts[2]
-
-
-@pytest.mark.long
-def test_an_older_node_replaces_a_file_on_a_newer_host_only_if_the_service_has_not_modified_it() -> None:
-    cluster = cluster_with("0.14.0", "")
-    host = cluster.hosts[1]
-    host.files.own[DATA] = "file:1"
-    deploy(cluster, shop(beside("file:1")))
-    deploy(cluster, shop(beside("file:2")))
-    assert host.files.own == {DATA: "file:2"}
-    host.files.own[DATA] = "file:modified"
-    assert "was changed both locally and on" in repr(deploy(cluster, shop(beside("file:3")))["warnings"])

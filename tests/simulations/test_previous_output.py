@@ -177,35 +177,15 @@ def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
 
 
 @pytest.mark.long
-def test_warnings_name_members_that_are_too_old_or_do_not_respond() -> None:
+def test_warnings_name_members_that_do_not_respond() -> None:
     cluster = Cluster(3, 1)
-    _, old, lost = cluster.hosts
-    old.release = "0.1.0"
+    lost = cluster.hosts[2]
     cluster.form()
     shop = Shop(cluster, app(3))
     cluster.kill(lost)
     warnings: list[str] = []
     with pytest.raises(CommandError, match="no logs of a failed container are stored for shop"):
         failed_container_logs.previous(shop.stream(ops.LOGS, previous=True), "shop", warnings.append)
-    assert sorted(
-        line.removeprefix("warning: cannot get the logs of failed containers from ") for line in warnings
-    ) == [
-        f"{old.name}: the node runs a Gary older than 0.14.0, which does not save the output of failed containers",
-        f"{lost.name}: the node is not responding",
+    assert warnings == [
+        f"warning: cannot get the logs of failed containers from {lost.name}: the node is not responding"
     ]
-
-
-def test_an_older_member_does_not_return_the_current_output_instead() -> None:
-    cluster = Cluster(2, 1)
-    old, new = cluster.hosts
-    old.release = "0.1.0"
-    cluster.form()
-    cluster.kill(new)
-    cluster.run(20.0)
-    shop = Shop(cluster, app(1, resilience=1))
-    cluster.start(new)
-    cluster.run(20.0)
-    shop.at = new
-    with pytest.raises(CommandError) as raised:
-        failed_container_logs.previous(shop.stream(ops.LOGS, previous=True), "shop", print)
-    assert "needs Gary 0.14.0" in raised.value.hint

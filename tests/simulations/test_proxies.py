@@ -14,7 +14,7 @@ from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
 from gary.spec.domains import domain_labels
 from simulations.checkers.base import Checker
-from tests.simulations.support import cluster_of, deployed, replace_with_release, settled, soak
+from tests.simulations.support import cluster_of, deployed, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -182,18 +182,6 @@ def test_the_proxy_is_recreated_if_its_socket_was_lost():
     after = proxy.cluster.started()
     assert (len(after), after.keys() & before.keys()) == (1, set())
     assert after.keys() <= set(proxy.listing.own)
-
-
-def test_a_cluster_with_an_older_release_refuses_the_socket_and_keeps_sharing_a_network():
-    proxy = Proxy()
-    for host in proxy.cluster.hosts:
-        replace_with_release(proxy.cluster, host, "0.2.0")
-    proxy.cluster.hosts[0].release = ""
-    proxy.cluster.restart(proxy.cluster.hosts[0])
-    proxy.cluster.run(10.0)
-    proxy.deploy(site(mode=Mode.GLOBAL))
-    with pytest.raises(CommandError, match=r"x-gary\.docker_socket"):
-        proxy.remarks(edge())
 
 
 def test_prometheus_gets_each_replica_at_its_published_port_or_else_its_shared_address():

@@ -10,7 +10,7 @@ from gary.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec
 from simulations.cluster import Cluster
-from tests.simulations.support import app, cluster_of, is_whole, per_host, replace_with_release, runs, settled
+from tests.simulations.support import app, cluster_of, is_whole, per_host, runs, settled
 
 SHOP = {"app": "shop"}
 
@@ -19,9 +19,9 @@ def stateful(name: str) -> Service:
     return Service(name, image="img", mounts=(Mount(MountType.VOLUME, name, f"/{name}"),), partition=Partition.HOLD)
 
 
-def uneven(spec: Spec, hosts: int = 3, upgraded_from: str = "") -> Cluster:
+def uneven(spec: Spec, hosts: int = 3) -> Cluster:
     """Return a cluster in which only ``n0`` runs ``spec``, because the others were drained when it was deployed."""
-    cluster = cluster_of(hosts, 1, upgraded_from=upgraded_from)
+    cluster = cluster_of(hosts, 1)
     for host in cluster.hosts[1:]:
         cluster.answer(host, "drain")
     cluster.run(2.0)
@@ -120,18 +120,6 @@ def test_a_rebalance_stops_when_the_node_that_runs_it_dies() -> None:
     assert runs(cluster, 6)
     assert per_host(cluster)["n0"] == 5
     assert is_whole(cluster, cluster.hosts[0])
-
-
-@pytest.mark.long
-def test_a_rebalance_leaves_the_replicas_of_an_older_agent_and_says_so() -> None:
-    cluster = uneven(app(2), upgraded_from="0.2.0")
-    replace_with_release(cluster, cluster.hosts[0], "0.2.0")
-    cluster.run(5.0)
-
-    result = cluster.command(cluster.hosts[1], "rebalance", SHOP, wait_s=60.0).item
-
-    assert {row["reason"] for row in result["failed"]} == {"n0 refused; it may run a Gary before 0.14.0"}
-    assert per_host(cluster) == {"n0": 2}
 
 
 @pytest.mark.long

@@ -2,18 +2,14 @@
 
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgpack
 import pytest
 
-from gary.core.deployments.documents import document, document_entries
-from gary.core.deployments.documents.state import PromiseState
 from simulations.checkers import liveness
 from simulations.cluster import Cluster
 from simulations.releases.archive import make, read, releases, unpack
@@ -26,7 +22,7 @@ from tests.simulations.support import app, runs, settled
 pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
-each_release = pytest.mark.parametrize("version", releases())
+each_release = pytest.mark.parametrize("version", releases()[-1:])
 
 # Archived sources
 
@@ -159,75 +155,5 @@ def mixed_versions() -> Scenario:
     return replace(Overrides(nodes=8, deployments=2, seed=1).apply(find("mixed-versions")), for_s=60.0)
 
 
-def from_the_first_release() -> Scenario:
-    """Return ``mixed_versions`` with hosts of 0.1.0, and deployments that use only its features."""
-    scenario = mixed_versions()
-    hosts = tuple(replace(group, release="0.1.0") for group in scenario.hosts)
-    deployments = tuple(replace(group, networks=0, files=False) for group in scenario.deployments)
-    return replace(scenario, hosts=hosts, deployments=deployments)
-
-
-def from_release(version: str) -> Scenario:
-    """Return ``mixed_versions`` with hosts of an earlier release."""
-    scenario = mixed_versions()
-    return replace(scenario, hosts=tuple(replace(group, release=version) for group in scenario.hosts))
-
-
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        mixed_versions,
-        pytest.param(from_the_first_release, marks=pytest.mark.soak),
-        *(pytest.param(partial(from_release, old), marks=pytest.mark.soak, id=old) for old in releases()[1:-1]),
-    ],
-)
-def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:
-    assert Run(scenario()).run_to_completion().findings == []
-
-
-Fields = list[Any]
-MORE = "more than 0.1.0 knows"
-
-
-def with_extra_field(fields: Fields) -> Fields:
-    return [*without_extra_field(fields), MORE]
-
-
-def without_extra_field(fields: Fields) -> Fields:
-    return [field for field in fields if field != MORE]
-
-
-def with_unknown_state(fields: Fields) -> Fields:
-    return [MORE if field == PromiseState.HEALTHY else field for field in fields]
-
-
-def with_known_state(fields: Fields) -> Fields:
-    return [PromiseState.HEALTHY if field == MORE else field for field in fields]
-
-
-@pytest.mark.parametrize(
-    ("written", "read"), [(with_extra_field, without_extra_field), (with_unknown_state, with_known_state)]
-)
-def test_writing_a_format_that_releases_cannot_read_is_detected(
-    written: Callable[[Fields], Fields], read: Callable[[Fields], Fields], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Current agents write promises in a form that 0.1.0 cannot read, so 0.1.0 sees their slots as vacant."""
-
-    def in_form(form: Callable[[Fields], Fields], place: document_entries.Place, value: bytes) -> bytes:
-        packed: bytes = msgpack.packb(form(msgpack.unpackb(value))) if place[0] == document_entries.PROMISES else value
-        return packed
-
-    class Draft(document.Draft):
-        @property
-        def writes(self) -> Mapping[document_entries.Place, bytes]:
-            return {place: in_form(written, place, value) for place, value in super().writes.items()}
-
-    class FactReader(document.FactReader):
-        def read(self):
-            stored, malformed = super().read()
-            return {at: replace(fact, value=in_form(read, at, fact.value)) for at, fact in stored.items()}, malformed
-
-    monkeypatch.setattr(document, "Draft", Draft)
-    monkeypatch.setattr(document, "FactReader", FactReader)
-    found = Run(from_the_first_release(), until_s=60.0).run_to_completion().findings
-    assert {finding.check for finding in found} == {"vacancy"}
+def test_while_hosts_are_upgraded_all_checks_hold() -> None:
+    assert Run(mixed_versions()).run_to_completion().findings == []

@@ -32,11 +32,9 @@ def routes_except(free: Sequence[IPv4Network]) -> tuple[str, ...]:
     return tuple(map(str, routes))
 
 
-def cluster_with(*free: Sequence[IPv4Network], releases: Sequence[str] = ()) -> Cluster:
+def cluster_with(*free: Sequence[IPv4Network]) -> Cluster:
     """Return a cluster with a host for each item of ``free``: the only ranges of the pool that it has no route to."""
     cluster = Cluster(len(free), 1, has_private_networks=True)
-    for host, release in zip(cluster.hosts, releases, strict=False):
-        host.release = release
     cluster.form()
     for host, ranges in zip(cluster.hosts, free, strict=True):
         host.private_network.routes = routes_except(ranges)
@@ -58,17 +56,16 @@ def ranges_on(host: Host) -> list[IPv4Network]:
 
 
 def network_events(cluster: Cluster) -> list[str]:
-    hosts = [host for host in cluster.live() if not host.release]
-    return [event.message for host in hosts for event in host.agent.events if event.kind == "network"]
+    return [event.message for host in cluster.live() for event in host.agent.events if event.kind == "network"]
 
 
 def missing(cluster: Cluster, host: Host) -> list[dict]:
     return cluster.answer(host, "status", {"app": "shop"})["missing"]
 
 
-def colliding(*later: Sequence[IPv4Network], releases: Sequence[str] = ()) -> Cluster:
+def colliding(*later: Sequence[IPv4Network]) -> Cluster:
     """Run ``shop`` on n0 and n1, and ``blog`` on n2, both in range A. Then make ``later`` each host's free ranges."""
-    cluster = cluster_with(*[[A]] * len(later), releases=releases)
+    cluster = cluster_with(*[[A]] * len(later))
     first, _, third, *_ = cluster.hosts
     settled(cluster, blog_on(third), third)
     others = tuple(Constraint("node.hostname", False, host.name) for host in cluster.hosts[2:])
@@ -106,13 +103,8 @@ def test_a_host_without_a_conflict_is_preferred_to_several_with_one() -> None:
     assert network_events(cluster) == []
 
 
-@pytest.mark.parametrize(
-    "releases",
-    [("0.2.0", ""), *(pytest.param(more, marks=pytest.mark.soak) for more in ((), ("", "0.2.0"), ("0.2.0", "0.2.0")))],
-    ids=str,
-)
-def test_the_new_range_is_free_on_all_hosts_of_the_deployment(releases: Sequence[str]) -> None:
-    cluster = colliding([A, B, D], [A, C, D], [A, B, C, D], releases=releases)
+def test_the_new_range_is_free_on_all_hosts_of_the_deployment() -> None:
+    cluster = colliding([A, B, D], [A, C, D], [A, B, C, D])
     settled(cluster, shop(3))
     assert [ranges_on(host) for host in cluster.hosts] == [[D], [D], [A, D]]
 

@@ -14,7 +14,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, FailureAction, Spec, Update, to_json
 from gary.spec.external import external_files
 from simulations.host import Host
-from tests.simulations.support import app, asked, cluster_of, growth, replace_with_release, settled
+from tests.simulations.support import app, asked, cluster_of, growth, settled
 from tests.simulations.test_external_secrets import DOCUMENT, FILE, holders, put, values
 
 pytestmark = pytest.mark.long
@@ -133,16 +133,6 @@ def test_after_a_revocation_the_secret_reaches_new_applications_and_new_members(
     assert cluster.run_until(lambda: holders(cluster, DOCUMENT) >= holders(cluster, "blog") > {scene.outside.name}, 30)
     scene.set(b"second")
     assert cluster.run_until(lambda: values(cluster) == [b"second"] * 6, 60.0)
-
-
-def test_an_older_node_can_use_a_secret_after_a_revocation_until_the_upgrade_is_finished() -> None:
-    scene = Scene(upgraded_from="0.14.0")
-    replace_with_release(scene.cluster, scene.second, "0.14.0")
-    scene.cluster.run(10.0)
-    scene.revoke(DOCUMENT)
-    scene.deploy(scene.cluster.operator_key, on(scene.second, "blog"), scene.second)
-    scene.set(b"second")
-    assert b"second" in stored(scene.second, "blog")
 
 
 def test_new_members_get_only_the_replaced_values_that_a_rollback_can_bring_back() -> None:

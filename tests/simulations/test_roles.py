@@ -13,10 +13,10 @@ from gary.core.deployments.documents.membership_proofs import is_proven, proof
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS, Caller
-from gary.spec import Backup, Constraint, Hook, Mount, MountType, Restore, RuntimeName, shared_network, to_json
+from gary.spec import Backup, Hook, Mount, MountType, Restore, RuntimeName, shared_network, to_json
 from gary.spec.repositories import secret_file
 from simulations.content.placeholders import external
-from tests.simulations.support import app, cluster_of, is_whole, replace_with_release, settled
+from tests.simulations.support import app, cluster_of, is_whole, settled
 from tests.simulations.test_content import ONE
 
 KEY, THIRD = KeyPair(b"k" * 32), KeyPair(b"t" * 32)
@@ -27,8 +27,8 @@ LIMIT_S = 2.0
 class Scene:
     """``first`` and ``second`` run ``shop``, and ``outsider`` does not."""
 
-    def __init__(self, upgraded_from="", **service):
-        self.cluster = cluster = cluster_of(3, 1, upgraded_from=upgraded_from)
+    def __init__(self, **service):
+        self.cluster = cluster = cluster_of(3, 1)
         self.first, self.second, self.outsider = cluster.hosts
         cluster.answer(self.outsider, "drain", {})
         self.spec = app(2, resilience=2, replicas_per_node_max=1, **service)
@@ -306,35 +306,3 @@ def test_the_verification_secret_of_a_limited_key_gets_no_node_into_the_document
         scene.grant(role)
         given = [proof(scene.state.operators[KEY.public].watchword, "a", "b")]
         assert is_proven(scene.state, given, "a", "b") is is_accepted
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("role", "expires_s"), [("view", None), ("admin", 3600)])
-@pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
-def test_a_node_of_0_14_gives_a_limited_key_nothing_and_keeps_its_grant(scope, role, expires_s):
-    scene = Scene("0.14.0")
-    cluster = scene.cluster
-    scene.grant(role, scope, expires_s)
-    for host in (scene.first, scene.second):
-        replace_with_release(cluster, host, "0.14.0")
-    cluster.run(15.0)
-    assert "not authorized" in scene.refusal("status", host=scene.outsider, app="shop")
-    assert cluster.answer(scene.first, "trust")["operators"] == []
-    terms = {"app": "shop", "operator": scene.client(THIRD, scene.outsider).credential("shop"), "role": "view"}
-    assert "unknown operation" in str(cluster.command(scene.outsider, "grant_role", terms).error)
-    scene.first.release = ""
-    cluster.restart(scene.first)
-    cluster.run(15.0)
-    assert scene.run("status", host=scene.outsider, app="shop")["name"] == "shop"
-
-
-@pytest.mark.long
-def test_a_deployer_runs_no_container_on_a_node_of_0_14():
-    scene = Scene("0.14.0")
-    settled(
-        scene.cluster, scene.changed(replicas=1, constraints=(Constraint("node.hostname", True, scene.second.name),))
-    )
-    scene.grant("deploy")
-    replace_with_release(scene.cluster, scene.second, "0.14.0")
-    scene.cluster.run(15.0)
-    assert "does not support roles" in scene.refusal("run", app="shop", service="web")

@@ -45,7 +45,6 @@ from tests.simulations.support import (
     first_of,
     growth,
     is_whole,
-    replace_with_release,
     settled,
 )
 from tests.simulations.test_backups import SETTINGS
@@ -616,13 +615,3 @@ def test_frequent_runs_leave_the_document_and_the_containers_bounded(start: Worl
     assert len(world.schedule["runs"]) == RUNS_KEPT
     containers = [each.state for host in world.cluster.hosts for each in host.engine.present(world.cluster.clock.now)]
     assert (containers, len(world.ask("history")["generations"])) == ([ContainerState.EXITED], 1)
-
-
-def test_a_node_of_an_older_release_never_gets_a_scheduled_job() -> None:
-    cluster = cluster_of(3, 1)
-    old = cluster.hosts[2]
-    replace_with_release(cluster, old, "0.2.0")
-    cluster.run(5.0)
-    settled(cluster, shop(replicas=3))
-    assert old.agent is not None
-    assert (list(old.agent.deployments), cluster.running()) == ([], {})

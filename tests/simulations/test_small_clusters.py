@@ -92,7 +92,7 @@ def test_no_promotion_is_advised_when_the_host_with_the_copy_dies() -> None:
     assert "promote" not in phone.next(40.0)
 
 
-@pytest.mark.parametrize("release", ["", soak("0.16.0")])
+@pytest.mark.parametrize("release", ["", soak("0.17.0")])
 def test_a_voter_gets_no_data_and_lets_two_hosts_fail_over_in_both_directions(release: str) -> None:
     it = Replicated(2, release=release)
     voter = add_voter(it.cluster)

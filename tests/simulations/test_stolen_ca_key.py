@@ -230,46 +230,14 @@ def test_grants_leave_room_in_the_ledger_for_expulsions_and_a_recovery():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
 @pytest.mark.parametrize("urgent", [False, True])
-def test_rotations_work_in_both_directions_beside_a_release(release, urgent):
-    cluster = cluster_of(2, 1, upgraded_from=release)
+def test_rotations_work_in_both_directions_beside_a_release(urgent):
+    cluster = cluster_of(2, 1)
     new, old = cluster.hosts
-    replace_with_release(cluster, old, release)
+    replace_with_release(cluster, old, "0.17.0")
     cluster.run(10.0)
     for host in (new, old):
         answer = cluster.answer(host, "rotate", {"urgent": urgent})
-        assert answer.get("outdated") == ([old.name] if urgent and host is new else None)
         cluster.run(40.0)
         assert all(holds_secret(each, answer["root"]) and is_certified(each) for each in cluster.hosts)
         assert cluster.sees_all()
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
-def test_a_release_opens_a_retirement_on_disk_and_obeys_it_once_upgraded(release):
-    cluster = cluster_of(2, 1, upgraded_from=release)
-    owner, old = cluster.hosts
-    stolen, current = owner.agent.standing.current_ca_key.key, old.release
-    recover(cluster, owner)
-    replace_with_release(cluster, old, release)
-    assert cluster.run_until(cluster.sees_all, 20.0)
-    old.release = current
-    cluster.restart(old)
-    cluster.run(10.0)
-    tell(cluster, old, owner, forgeries(owner, stolen, owner))
-    assert trusts(old) == trusts(owner)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.14.0"])
-def test_a_release_can_join_after_a_recovery(release):
-    cluster = cluster_of(2, 1, upgraded_from=release)
-    owner, old = cluster.hosts
-    replace_with_release(cluster, old, release)
-    cluster.kill(old)
-    recover(cluster, owner)
-    cluster.run(40.0)
-    cluster.start(old)
-    cluster.answer(old, "join", {"token": cluster.invite(owner)})
-    assert cluster.run_until(cluster.sees_all, 20.0)

@@ -10,7 +10,6 @@ import pytest
 
 from gary.core.deployments.containers.removal import SLACK_S
 from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Mode, Network, Order, Partition, Service, Spec, Update
-from gary.spec.stops import stopped
 from simulations.releases.archive import releases
 from tests.simulations.replicated import database
 from tests.simulations.support import Safely, cluster_of, replace_with_release, settled
@@ -248,31 +247,6 @@ def test_a_dependent_whose_engine_is_down_delays_a_stop_only_for_its_grace_perio
     traffic.cluster.run(10.0 + SLACK_S - 1.0)
     assert "api/1" not in signalled(traffic)
     assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 3.0)
-
-
-def stop_as_in_0_17(traffic: Traffic) -> None:
-    """Write the spec of a stop without the command, which refuses hosts that would remove the containers."""
-    traffic.deploy(stopped(chain(), [service.name for service in chain().services]))
-
-
-@pytest.mark.long
-def test_a_stop_gives_the_containers_of_an_older_release_their_grace_period() -> None:
-    traffic = traffic_of(chain(), stop_s=STOP_S)
-    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], "0.14.0")
-    traffic.cluster.run(10.0)
-    stop_as_in_0_17(traffic)
-    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 10.0 + SLACK_S + 2 * STOP_S + 2.0)
-    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
-
-
-@pytest.mark.long
-def test_a_stop_ends_if_an_older_release_runs_a_service_in_the_middle() -> None:
-    traffic = traffic_of(chain(), stop_s=STOP_S)
-    replace_with_release(traffic.cluster, traffic.cluster.hosts[1], "0.14.0")
-    traffic.cluster.run(10.0)
-    stop_as_in_0_17(traffic)
-    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 2 * (10.0 + SLACK_S) + STOP_S + 2.0)
-    assert (traffic.signals[-1].slot, traffic.signals[-1].beside) == ("db/1", [])
 
 
 DATABASES = {

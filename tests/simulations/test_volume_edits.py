@@ -10,7 +10,6 @@ from gary.core.io.io_requests import RequestIo
 from gary.spec import Partition, Spec
 from tests.simulations.marked_cluster import Simulated
 from tests.simulations.replicated import VOLUME, Replicated, database, live_data
-from tests.simulations.support import replace_with_release
 from tests.volume_files import APP, File
 from tests.volume_oracle import MissingMarks
 from tests.volume_sequences import HOSTS, Sequence
@@ -18,8 +17,8 @@ from tests.volume_sequences import HOSTS, Sequence
 pytestmark = pytest.mark.long
 
 
-def deployed(mode: str, release: str = "", **services: str) -> Sequence:
-    it = Sequence(Simulated(1, release))
+def deployed(mode: str, **services: str) -> Sequence:
+    it = Sequence(Simulated(1))
     assert it.deploy("h1", File(mode, services))
     it.settle()
     return it
@@ -44,28 +43,20 @@ def apart(mode: str) -> Sequence:
     return it
 
 
-def give_volume_to_new_service(release: str) -> None:
-    it = deployed("failover", release, web="state uploads")
+def test_a_volume_that_goes_to_a_new_service_keeps_its_data() -> None:
+    it = deployed("failover", web="state uploads")
     assert it.deploy("h1", File("failover", {"web": "state", "media": "uploads"}))
     it.finish()
 
 
-def redeploy_on_former_home(release: str) -> None:
-    it = deployed("failover", release, db="state")
+def test_a_new_deploy_on_a_former_home_finds_the_data() -> None:
+    it = deployed("failover", db="state")
     it.power_off(former := it.host_of("db"))
     it.wait(25)
     it.remove(it.host_of("db"))
     it.wait(8)
     it.settle()
     assert it.deploy(former, File("off", {"db": "state"}))
-    it.finish()
-
-
-@pytest.mark.parametrize("steps", [give_volume_to_new_service, redeploy_on_former_home])
-def test_data_that_gary_0_14_lost_track_of_is_found(steps) -> None:
-    steps("")
-    with pytest.raises(MissingMarks, match="has no data"):
-        steps("0.14.0")
 
 
 @pytest.mark.parametrize("mode", ["off", "failover"])
@@ -153,20 +144,6 @@ def test_a_new_volume_joins_a_replicated_group_without_a_new_copy_of_the_others(
     assert not home.data.set_aside
     it.power_off(home.name)
     it.wait_for_services()
-
-
-def test_the_volumes_of_a_group_change_only_once_its_nodes_are_upgraded_and_the_upgrade_restarts_nothing() -> None:
-    it, split = deployed("failover", "0.14.0", web="state uploads"), File("failover", {"web": "state", "db": "uploads"})
-    (before,) = it.cluster.containers()
-    for host in HOSTS:
-        if host != "h1":
-            assert not it.deploy("h1", split)
-            assert "Gary is too old on" in it.steps[-1]
-        replace_with_release(it.cluster.cluster, it.cluster.hosts[host], "")
-        it.wait(5)
-    assert [each.id for each in it.cluster.containers()] == [before.id]
-    assert it.deploy("h1", split)
-    it.finish()
 
 
 @pytest.mark.parametrize("loss", ["expelled before", "expelled after", "state lost"])
@@ -277,20 +254,6 @@ def test_a_removal_during_an_import_and_a_redeploy_with_fewer_volumes_keep_the_d
     begin_import(it, File("hold", {"web": "state uploads"}))
     it.remove("h1")
     assert it.deploy("h1", File("hold", {"web": "state"}))
-    it.finish()
-
-
-def test_a_volume_that_gary_0_14_left_in_a_store_is_mounted_again_only_after_an_export() -> None:
-    it, split = deployed("hold", "0.14.0", web="state uploads"), File("hold", {"web": "state", "db": "uploads"})
-    assert it.deploy("h1", File("hold", {"web": "state"}))
-    it.settle()
-    for host in HOSTS:
-        replace_with_release(it.cluster.cluster, it.cluster.hosts[host], "")
-        it.wait(4)
-    assert not it.deploy("h1", split)
-    assert it.deploy("h1", File("off", {"web": "state"}))
-    it.settle()
-    assert it.deploy("h1", split)
     it.finish()
 
 

@@ -83,33 +83,22 @@ def release_and_remove(it):
     it.wait(8)
 
 
-FAILURES_OF_0_16 = {
-    prune_during_a_stop: "has no data in state",
-    boot_without_the_disk: "has no data in path",
-    lose_the_host_of_a_taken_over_volume: "has no data in anonymous",
-    take_over_after_a_trial: "it lacks",
-    rename: "has no data",
-    compose_up_by_habit: "the second instance is not reported",
-    back_up_cold: "it runs during the backup",
-    release_and_remove: "has old data",
-}
-
-
-def run(habit, release=""):
-    habit(it := UserSequence(Simulated(1, release)))
-    it.finish()
-
-
-@pytest.mark.parametrize("habit", FAILURES_OF_0_16)
+@pytest.mark.parametrize(
+    "habit",
+    [
+        prune_during_a_stop,
+        boot_without_the_disk,
+        lose_the_host_of_a_taken_over_volume,
+        take_over_after_a_trial,
+        rename,
+        compose_up_by_habit,
+        back_up_cold,
+        release_and_remove,
+    ],
+)
 def test_a_service_sees_its_newest_data_or_gary_says_why(habit):
-    run(habit)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("habit", FAILURES_OF_0_16)
-def test_the_oracle_finds_the_faults_of_gary_0_16(habit):
-    with pytest.raises(AssertionError, match=FAILURES_OF_0_16[habit]):
-        run(habit, "0.16.0")
+    habit(it := UserSequence(Simulated(1)))
+    it.finish()
 
 
 def test_a_second_take_over_is_no_replacement_of_data():

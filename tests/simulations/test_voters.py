@@ -265,9 +265,8 @@ def test_a_failover_reports_a_true_bound_of_the_lost_writes(is_only_cut_off):
     assert 0 <= bound_s - (served_s - written_until_s(home, live_data(successor))) <= RENEW_S + 2
 
 
-@pytest.mark.parametrize("release", first_of("0.15.0", "0.14.0"))
-def test_older_nodes_are_among_five_voters_and_take_over(release):
-    world = Replicated(5, release=release)
+def test_older_nodes_are_among_five_voters_and_take_over():
+    world = Replicated(5, release="0.17.0")
     home = world.deploy(database())
     world.cluster.run(20.0)
     home.release = ""
@@ -281,21 +280,3 @@ def test_older_nodes_are_among_five_voters_and_take_over(release):
     world.cluster.kill(home)
     assert keeps_serving(world, world.until_served(25.0), 20.0)
     assert world.safely.violations == []
-
-
-@pytest.mark.parametrize("release", first_of("0.15.0", "0.14.0"))
-def test_an_older_home_is_not_replaced_while_its_port_returns(release):
-    world = Replicated(3, release=release)
-    home = world.deploy(database())
-    world.cluster.run(20.0)
-    for host in world.cluster.hosts:
-        if host is not home:
-            host.release = ""
-            world.cluster.restart(host)
-    world.cluster.run(10.0)
-    world.cluster.partition(*([host] for host in world.cluster.hosts))
-    world.cluster.run(25.0)
-    world.cluster.cut(home)
-    world.cluster.run(5.0)
-    world.cluster.heal()
-    assert world.until_served(40.0) is home

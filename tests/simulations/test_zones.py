@@ -10,9 +10,8 @@ import pytest
 from gary.core.replication.home.recruiting import ZONE_COPIES_MAX
 from gary.spec import Constraint, Partition
 from gary.spec.replication import Replicate
-from simulations.checkers.convergence import Members
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
-from tests.simulations.support import app, cluster_of, runs, settled, soak
+from tests.simulations.support import app, runs, soak
 from tests.simulations.test_notifications import Phone
 from tests.simulations.test_replication import group_on
 
@@ -179,43 +178,6 @@ def test_a_home_sends_only_a_few_first_copies_at_once():
         return holders == [{others[1].node}] * 5
 
     assert cluster.run_until(are_spread, 120.0, 0.01)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("cut_after_s", [0.0, 0.01, 3.5, 30.0])
-def test_a_home_that_is_cut_off_while_it_swaps_voters_of_the_last_release_is_never_one_of_two(cut_after_s):
-    world = in_zones("aaaaabbc", release="0.16.0")
-    cluster, home = world.cluster, world.deploy(database(replicate=SELDOM))
-    cluster.run(10.0)
-    home.release = ""
-    cluster.restart(home)
-    cluster.run(0.01)
-    assert cluster.run_until(lambda: len(record_of(home).voters) == 2, 60.0, 0.005)
-    cluster.run(cut_after_s)
-    near = [host for host in cluster.hosts if zone_of(host) == zone_of(home)]
-    cluster.partition(near, [host for host in cluster.hosts if host not in near])
-
-    assert not cluster.run_until(lambda: len(world.serving()) > 1, 40.0)
-    cluster.heal()
-    assert not cluster.run_until(lambda: len(world.serving()) > 1, 30.0)
-    world.until_served()
-
-
-def test_the_checker_allows_a_surplus_member_only_as_the_one_outside_a_zone_among_older_agents():
-    cluster = settled(cluster_of(4, 1), replace(app(1), resilience=4))
-    for host in cluster.hosts[1:]:
-        cluster.pause(host)
-    assert cluster.deploy(cluster.hosts[0], replace(app(1), resilience=3)).error is None
-
-    def findings(zones, release):
-        for host, zone in zip(cluster.hosts, zones, strict=True):
-            host.labels, host.release = {"zone": zone}, release
-        return set(checker.judge(cluster))
-
-    checker = Members()
-    assert findings("aaab", "0.16.0") == findings("aaab", ""), "the surplus member may be about to leave"
-    cluster.clock.now += 40.0
-    assert findings("aaab", "0.16.0") < findings("aabb", "0.16.0") == findings("aaab", "")
 
 
 @pytest.mark.parametrize("zones", ["aaabcb", soak("aabcb")])

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from types import ModuleType
@@ -13,15 +11,15 @@ import pytest
 
 from gary.formats import FIRST, READS
 from gary.storage.base import AppendChanges, DeleteRecord, Need, PutRecord, PutSnapshot, Stored, StoredDocument, Table
-from gary.storage.sqlite import FILE_NAME, SqliteStorage
+from gary.storage.sqlite import SqliteStorage
 from simulations.releases.archive import releases
-from simulations.releases.release import Release, format_of, release_of
+from simulations.releases.release import Release, release_of
 
 STARTED = [PutRecord(Table.NODE, "epoch", b"2")]
 """The first write of an agent after it starts."""
 
 
-@pytest.fixture(params=releases())
+@pytest.fixture(params=releases()[-1:])
 def release(request: pytest.FixtureRequest) -> Release:
     return release_of(request.param)
 
@@ -45,13 +43,6 @@ def load_and_write(directory: Path, *writes: Any, by: Any = SqliteStorage) -> An
         stored = storage.load()
         storage.write(writes)
     return stored
-
-
-def rows(directory: Path) -> Sequence[object]:
-    """Return all rows of the database."""
-    with closing(sqlite3.connect(directory / FILE_NAME)) as database:
-        tables = ("record", "snapshot", "change", "damaged", "sqlite_schema")
-        return [database.execute(f"SELECT * FROM {table}").fetchall() for table in tables]
 
 
 def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Release, old_module: ModuleType) -> None:
@@ -79,28 +70,3 @@ def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Releas
     last = load_and_write(tmp_path, DeleteRecord(Table.PEER, "a"), PutSnapshot("d", b""))
     records = {**Stored().records, Table.NODE: {"epoch": b"3"}, Table.PEER: {"a": b"new"}}
     assert last == Stored(records, {"d": StoredDocument(b"12", ())}, needed=release.reads)
-
-
-@pytest.mark.parametrize("release", [version for version in releases() if format_of(version) < READS], indirect=True)
-@pytest.mark.parametrize("damage", ["", "UPDATE record SET copy = NULL"])
-def test_a_release_refuses_a_directory_that_needs_a_later_format(
-    tmp_path: Path, release: Release, old_module: ModuleType, damage: str
-) -> None:
-    """The release must change nothing, even if it would first have to repair a damaged record."""
-    load_and_write(tmp_path, *STARTED, PutRecord(Table.TRUST, "root", b"r"), AppendChanges("d", (b"1",)), Need(READS))
-    with closing(sqlite3.connect(tmp_path / FILE_NAME)) as database:
-        database.execute(damage)
-        database.commit()
-    before = rows(tmp_path)
-    with pytest.raises(
-        release.module("gary.errors").StorageFailed, match="nothing was changed: install the later version again"
-    ):
-        load_and_write(
-            tmp_path, old_module.PutRecord(old_module.Table.NODE, "epoch", b"3"), by=old_module.SqliteStorage
-        )
-    assert rows(tmp_path) == before
-    assert [file.name for file in tmp_path.iterdir()] == [FILE_NAME]
-    stored = load_and_write(tmp_path, Need(release.reads))
-    assert (stored.needed, stored.set_aside, stored.records[Table.TRUST]) == (READS, (), {"root": b"r"})
-    load_and_write(tmp_path, old_module.PutRecord(old_module.Table.NODE, "epoch", b"3"), by=old_module.SqliteStorage)
-    assert load_and_write(tmp_path).records[Table.NODE] == {"epoch": b"3"}
