@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import logging
 import shutil
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, ip_address
@@ -19,8 +18,6 @@ from typing import Final
 from gary.core.io.backup_requests import ClosedContainer, KeepClientsOut
 from gary.network.base import NetworkFailed
 from gary.network.system_tools import run, table_removal
-
-_log = logging.getLogger(__name__)
 
 _PORTS: Final = """\
 table inet {table} {{
@@ -47,7 +44,6 @@ class ClientFilter:
         self._state_dir = state_dir
         self._loaded: dict[str, str] = {}
         self._lock = asyncio.Lock()
-        self._has_warned = False
 
     async def apply(self, request: KeepClientsOut) -> None:
         """Raises ``NetworkFailed``."""
@@ -66,11 +62,7 @@ class ClientFilter:
                     "bridge", table, addresses and _ADDRESSES.format(table=table, rules=addresses), present
                 )
             except NetworkFailed as failure:
-                if not addresses:
-                    raise
-                if not self._has_warned:  # Private networks work on such a kernel, so a restore must too.
-                    _log.warning("cannot close a container's own addresses during the load of a dump: %s", failure)
-                self._has_warned = True
+                raise NetworkFailed(f"{failure}; check that the kernel has CONFIG_NF_TABLES_BRIDGE") from failure
 
     async def _load(self, family: str, table: str, rules: str, present: list[str]) -> None:
         key = f"table {family} {table}"

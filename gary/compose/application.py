@@ -55,6 +55,7 @@ from gary.spec.schedule_faults import schedule_faults
 Warn = Callable[[ComposeError], None]
 
 _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
+_DISABLE_VARIABLE = "COMPOSE_DISABLE_ENV_FILE"
 _DECLARING = ("volumes", "networks", "secrets", "configs")
 
 
@@ -124,6 +125,10 @@ def read(
         given = variables(environment, default_env_files(directory) if env_files is None else env_files, problems)
         own_name = _own_name(assembly.name(sources, given), directory, problems)
         top = Place(sources[0].shown, 0, 0, "", redactor=assembly.redactor)
+        if env_files is None and (given(_DISABLE_VARIABLE) or "").lower() in ("1", "t", "true"):
+            reason = f"{_DISABLE_VARIABLE} is set in .env, so Compose would ignore that file's other variables"
+            problems.add(top, reason, "Remove that line, or set the variable in your environment")
+            problems.check()
         chosen = _name(name, given(_NAME_VARIABLE), own_name, top, problems)
 
         def lookup(variable: str) -> str | None:

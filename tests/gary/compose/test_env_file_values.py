@@ -169,3 +169,15 @@ def test_an_error_that_is_found_after_parsing_does_not_quote_the_value(tmp_path:
     (build,), problems = read([Source(tmp_path / "compose.yaml", text)], {}.get).builds, Problems()
     problems.add(build.place, f"the build context {build.context} does not exist")
     assert problems.errors[0].reason == "the build context ${PW} does not exist"
+
+
+@pytest.mark.parametrize(("value", "is_refused"), [("true", True), ("1", True), ("false", False)])
+def test_a_dotenv_file_that_disables_itself_is_refused(tmp_path: Path, value: str, is_refused: bool) -> None:
+    """Compose then uses only the file's ``COMPOSE_*`` variables."""
+    (tmp_path / ".env").write_text(f"COMPOSE_DISABLE_ENV_FILE={value}\nTAG=1\n")
+    sources = [Source(tmp_path / "compose.yaml", "name: shop\nservices: {web: {image: 'web:$TAG'}}")]
+    if is_refused:
+        with pytest.raises(ComposeErrors, match="COMPOSE_DISABLE_ENV_FILE"):
+            read(sources, {}.get)
+    else:
+        assert read(sources, {}.get).spec.services[0].image == "web:1"

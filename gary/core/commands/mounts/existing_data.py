@@ -239,7 +239,8 @@ def report_unused_projects(spec: Spec, search: ProjectSearch, hosts: Hosts, plan
         if not (container.number and (targets := _targets_left_behind(spec.name, container, service))):
             continue
         cause = f"Compose's container {container.name} on {hosts.name(node)} has data at {listed(targets)}"
-        if hosts.have_homes:  # A take-over leaves the container behind, and its data may have become Gary's.
+        # A take-over leaves the container stopped, and its data may have become Gary's.
+        if hosts.have_homes and not container.is_running:
             remove = shell_command("gary remove {}", spec.name)
             plan.warnings.append(f"{cause}; if that is newer than Gary's, run '{remove}' and deploy with --take-over")
         else:
