@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.engines.dockers import DEFAULT, Docker
 from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.requirement import require_engines
 
@@ -55,7 +56,13 @@ def hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]
 
 
 @pytest.fixture(scope="module")
-def shared_hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def docker(request: pytest.FixtureRequest) -> Docker:
+    """The Docker of the ``nodes``. With ``also_on``, a file runs again for other versions, on reset hosts."""
+    return getattr(request, "param", DEFAULT)
+
+
+@pytest.fixture(scope="module")
+def shared_hosts(engines: Cluster, docker: Docker, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Like ``hosts``, but for all tests of a file."""
     engines.replay = f"python -m pytest '{request.node.nodeid}'"
     _begin(engines)
@@ -64,7 +71,7 @@ def shared_hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[C
 
 
 @pytest.fixture
-def nodes(shared_hosts: Cluster, hosts: Cluster, request: pytest.FixtureRequest) -> list[Host]:
+def nodes(shared_hosts: Cluster, hosts: Cluster, docker: Docker, request: pytest.FixtureRequest) -> list[Host]:
     """As many hosts with running agents as the module's ``NODES`` says, without applications.
 
     The agents remember the file's earlier tests, unless one has failed. So each test needs its own application name.
@@ -72,7 +79,7 @@ def nodes(shared_hosts: Cluster, hosts: Cluster, request: pytest.FixtureRequest)
     if hosts.nodes:
         hosts.clear()
     else:
-        hosts.nodes = hosts.start_agents(request.module.NODES)
+        hosts.nodes = hosts.start_agents(request.module.NODES, docker=docker)
     return list(hosts.nodes)
 
 

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 from tests.engines import small_hosts
 from tests.engines.agents import CLI_TIMEOUT_S, PORT, Agent, AgentError
 from tests.engines.disks import Disk
-from tests.engines.dockers import DEFAULT, buildx
+from tests.engines.dockers import DEFAULT, Docker, buildx
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive, request
 from tests.engines.loop_devices import losing_writes
 from tests.engines.namespaces import NETWORK, CommandError, Machine, Switch, address, run, workspace
@@ -357,6 +357,7 @@ class Cluster:
         count: int,
         *,
         release: Release = PRESENT,
+        docker: Docker | None = None,
         labels: Callable[[Host], Sequence[str]] = lambda host: (),
         clocks_ahead_s: Mapping[int, float] = types.MappingProxyType({}),
         arguments: Sequence[str] = (),
@@ -364,10 +365,13 @@ class Cluster:
         """Start agents on the first ``count`` hosts, join them into one cluster, and return these hosts.
 
         ``clocks_ahead_s`` maps a host's number to how far its agent's clock is ahead. ``arguments`` go to each agent.
+        ``docker`` replaces the hosts' engines first.
         """
         hosts = self.hosts[:count]
 
         def start(host: Host) -> None:
+            if docker and docker != host.engine.docker:
+                host.engine.reinstall(docker)
             labelled = [word for label in labels(host) for word in ("--label", label)]
             clock_ahead_s = clocks_ahead_s.get(host.number, 0.0)
             host.agent.start(release=release, arguments=[*labelled, *arguments], clock_ahead_s=clock_ahead_s)
