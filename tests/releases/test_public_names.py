@@ -11,6 +11,9 @@ import pytest
 from tests.releases import recorded
 from tests.releases.surface import breaks, describe
 
+ANNOUNCED = {"0.17.0": ["gary.runtime.projects.Projects.layer_files: is newly required"]}
+"""The breaks that the changelog lists, because users gain from them."""
+
 
 def broken_since(version: str) -> Iterator[str]:
     for module, name, then in recorded.api(version):
@@ -24,7 +27,7 @@ def broken_since(version: str) -> Iterator[str]:
 
 @pytest.mark.parametrize("version", recorded.releases())
 def test_the_public_names_of_a_release_still_work(version: str) -> None:
-    assert "\n".join(broken_since(version)) == ""
+    assert list(broken_since(version)) == ANNOUNCED.get(version, [])
 
 
 def breaking_changes(then: str, now: str) -> list[str]:
