@@ -12,26 +12,17 @@ VENV := .venv
 DIST := dist
 KNOWN ?= 40
 FOR ?= 5m
-BROKEN_HOSTS_FOR ?= 1m
 STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
+# At most two clusters run at once. A dozen engines then share the cores, and these settings of Go's runtime save a
+# quarter of their CPU time.
+ON_HOSTS := GOMAXPROCS=1 GOGC=400 $(BIN)/python -m pytest --dist loadgroup --numprocesses 2
 COMPOSE := build/compose/bin/docker-compose
 NEWEST_COMPOSE := build/newest-compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin
 PROXY_TOOLS := build/proxy-tools/bin
-DOCKER := current
-ON_ENGINES := engine
-ENGINE_TESTS :=
-BOOTED_TESTS := tests/installing
-BOOTED_WORKERS := 2
-DEFAULT_INSTALL := tests/installing/test_default_install.py
-# The tests of one file share their hosts.
-BOOTED = $(BOOTED_TESTS) --numprocesses $(BOOTED_WORKERS) --dist loadfile $(ARGS)
-SOAK := $(addprefix soak-,properties cases simulations mutations seeds data moves programs hosts chaos networks upgrades package arm64 kernels classic old-docker newest-compose pythons lowest)
-SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
-SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
-PARTS := $(SOAK)
+SOAK := $(addprefix soak-,simulations engines platforms upgrades)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -43,7 +34,7 @@ LONG_SIMULATIONS := -m "long and not soak" tests/simulations --numprocesses auto
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-local check-caches check-hosts-1 check-hosts-2 release-check soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-local check-caches soak $(SOAK) lint long engines booted simulations seeds chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -72,7 +63,7 @@ changed: $(STAMP) lint ## Run lint, type checks and the quick tests that your ed
 quick: lint test ## Run lint, type checks and all quick tests; use this before each commit
 
 check $(SOAK): export GARY_REQUIRE_ENGINES := 1
-check chaos short-chaos $(SOAK): export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
+check chaos $(SOAK): export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
 check $(SOAK): export GARY_TEST_NEWEST_COMPOSE := $(abspath $(NEWEST_COMPOSE))
 check $(SOAK): export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
 check $(SOAK): export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
@@ -83,12 +74,10 @@ check: ## Run everything that CI runs; needs root and the packages that .ci/run 
 	@$(BIN)/python -m compileall -q -j 0 crdt gossip gary simulations
 	@$(MAKE) --jobs=2 check-foreground check-background
 
-# At most two clusters run at once. The tests on Podman do not depend on the version of Docker.
 check-foreground:
 	@$(MAKE) --jobs=2 check-local check-caches
 	@$(MAKE) engines
-	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker ENGINE_TESTS="-k 'not [podman]'"
-	@$(MAKE) --jobs=2 --output-sync check-hosts-1 check-hosts-2
+	@$(MAKE) booted
 
 check-local:
 	@$(MAKE) lint
@@ -97,14 +86,6 @@ check-local:
 
 check-caches:
 	$(BIN)/python -m tests.prepare
-
-# The second of these takes longer, so the overloads at the end of the chaos test disturb no other cluster.
-check-hosts-1:
-	@$(MAKE) booted BOOTED_TESTS=$(DEFAULT_INSTALL) BOOTED_WORKERS=1
-
-check-hosts-2:
-	@$(MAKE) booted BOOTED_TESTS="tests/installing --ignore $(DEFAULT_INSTALL)" BOOTED_WORKERS=1
-	@$(MAKE) short-chaos
 
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
 # They get almost no CPU for minutes at a time, so their time limit is longer.
@@ -119,14 +100,11 @@ lint: $(STAMP) ## Check formatting, lint rules and types
 long: $(STAMP) ## Run the slower tests that need no container engine, such as those that start agent processes
 	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
-# A dozen engines share the cores. With these settings of Go's runtime, they need a quarter less CPU.
-engines: export GOMAXPROCS := 1
-engines: export GOGC := 400
-engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
-	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" --ignore tests/chaos $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
+engines: $(STAMP) ## Run the tests on real container engines; needs root
+	$(ON_HOSTS) -m "engine and not (booted or soak)" $(ARGS)
 
 booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and are set up over ssh; needs root
-	$(PYTEST) -m "booted and not soak" $(BOOTED)
+	$(ON_HOSTS) -m "booted and not soak" tests/installing $(ARGS)
 
 simulations: compiled ## Run the long simulation tests with this commit's share of their cases, and the first known seeds
 	$(PYTEST) -p tests.case_rotation $(LONG_SIMULATIONS) $(ARGS)
@@ -137,111 +115,23 @@ seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for 
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --replicated
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --addresses
 
-release-check: $(STAMP) ## Run what only `make soak` tests and a sample of the rest, or only PARTS; continues after an interruption
-	@$(BIN)/python -m tests.release_check $(PARTS)
+# tests/soak.py records each test that passes, so that the next run continues. A finished run deletes its record.
+soak: ## Run the four parts below, which are too slow for CI; continues after an interruption or a failure
+	@$(MAKE) --keep-going --jobs=1 $(SOAK) FORGET=true
+	@rm -r build/soak
 
-soak: ## Run all the parts below, which are too slow for CI
-	@$(MAKE) --keep-going --jobs=1 $(SOAK)
+soak-simulations: ## All simulations, mutations and property tests, with fixed and fresh seeds
+soak-engines: ## Rarer faults, real programs and chaos on real engines
+soak-platforms: ## Other versions of Debian, Linux, Docker, Compose, Python and the libraries
+soak-upgrades: ## Upgrades from released versions, and their stored data
 
-# Each test with the marker soak belongs to exactly one part. If its path is not listed here, that is soak-package
-# for a test on booted hosts, soak-hosts for another test on engines, and soak-properties for any other.
-SOAK_SIMULATIONS := tests/simulations
-SOAK_MUTATIONS := tests/simulations/test_mutations.py
-SOAK_EDITS := tests/simulations/test_volume_sequences.py
-SOAK_REAL_EDITS := tests/engines/test_volume_sequences.py
-SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover one_offs store_images) tests/gary/backup tests/gary/runtime
-SOAK_MOVES := $(patsubst %,tests/engines/test_%.py,homes moving orders)
-SOAK_PROGRAMS := tests/programs
-SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,claim_commands compose_parity networks networks_in_trouble proxies ssh)
-SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
-SOAK_KERNELS := tests/gary/data tests/gary/network
-SOAK_ARM64 := tests/installing/test_arm64.py
-SOAK_PYTHONS := tests/installing/test_pythons.py
-SOAK_LOWEST := tests/installing/test_lowest_versions.py
-SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_PROGRAMS) \
-	$(SOAK_NETWORKS) $(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST) $(SOAK_REAL_EDITS))
-SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
-
-soak-properties: ## Property tests with all their examples, and the model check of elections
-	$(SOAK_PYTEST) -m "hypothesis and not (engine or long or soak)"
-	$(SOAK_PYTEST) -m "soak and not engine" $(SOAK_UNLISTED)
-
-# Without ARGS, so that release-check does not sample them.
-soak-cases: ## All cases of the long simulation tests, which CI runs in rotation
-	$(PYTEST) $(LONG_SIMULATIONS)
-
-soak-simulations: ## Simulation tests with more seeds and larger clusters
-	$(SOAK_PYTEST) -m soak $(SOAK_SIMULATIONS) --ignore=$(SOAK_MUTATIONS) --ignore=$(SOAK_EDITS)
-
-soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
-	$(SOAK_PYTEST) -m soak $(SOAK_MUTATIONS)
-
-soak-seeds: ## Random faults with fixed and new seeds, also with replication and floating addresses
-	@$(MAKE) seeds
-	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(BROKEN_HOSTS_FOR) --broken-hosts
-
-soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of edits, host losses and changes outside Gary, in the parts soak-edits-1 to -4
-
-$(SOAK_EDIT_PARTS): soak-edits-%:
-	$(SOAK_PYTEST) -m soak $(SOAK_EDITS) -k part$*
-
-soak-real-edits: ## 30 such sequences on real engines
-	$(SOAK_PYTEST) -m soak $(SOAK_REAL_EDITS)
-
-soak-data: ## Replication and backups on real engines
-	$(SOAK_PYTEST) -m soak $(SOAK_DATA)
-
-soak-moves: ## Data that stays on its host or moves, and the tour's application, on real engines
-	$(SOAK_PYTEST) -m soak $(SOAK_MOVES)
-
-soak-programs: ## Eight real programs, from Docker Compose through a failover and back
-	$(SOAK_PYTEST) -m soak $(SOAK_PROGRAMS)
-
-soak-hosts: ## Failing hosts and image transfers on real engines
-	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)
-
-soak-chaos: ## Each fault of `make chaos` once, in a new random order
-	@$(MAKE) chaos ARGS="--clusters 2 --copy 50 $(addprefix --seed=,$(CHAOS_SEED))"
-
-soak-networks: ## Private networks, proxies and ssh on real engines
-	$(SOAK_PYTEST) -m soak $(SOAK_NETWORKS)
-
-soak-upgrades: ## Upgrades from every release, and downgrades
-	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
-
-soak-package: ## The tests of `make booted` on Debian 13, replacing hosts under HTTPS, and Debian sid
-	$(PYTEST) -m "booted and soak" $(BOOTED) --ignore=$(SOAK_ARM64)
-
-# The emulated agents time out on a busy machine.
-soak-arm64: ## The package's build and demo for arm64, under QEMU
-	$(PYTEST) -m soak $(SOAK_ARM64) $(ARGS)
-
-# Each guest needs two cores, or its agents time out.
-soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw
-	$(SOAK_PYTEST) -m soak $(SOAK_KERNELS) --numprocesses 1
-
-soak-classic: ## CI's tests of the runtime and of images, with Docker's classic image store
-	@$(MAKE) engines DOCKER=classic \
-		ENGINE_TESTS="tests/gary/runtime $(patsubst %,tests/engines/test_%.py,backups building image_transfers)"
-
-soak-old-docker: ## CI's engine tests on Debian 12's Docker
-	@$(MAKE) engines DOCKER=installed ON_ENGINES="engine and not old_docker"
-
-soak-newest-compose: ## The comparisons with Docker Compose on real engines, with its newest version
-	GARY_TEST_COMPOSE=$(abspath $(NEWEST_COMPOSE)) $(SOAK_PYTEST) -m engine \
-		$(patsubst %,tests/engines/test_%.py,compose_parity exporting_data from_compose)
-
-soak-pythons: ## The quick tests with the other supported versions of Python
-	$(SOAK_PYTEST) -m soak $(SOAK_PYTHONS)
-
-soak-lowest: ## The quick tests with the lowest library versions that pyproject.toml allows
-	$(SOAK_PYTEST) -m soak $(SOAK_LOWEST)
+FORGET = $(if $(ARGS),true,rm)
+$(SOAK): soak-%:
+	$(ON_HOSTS) -p tests.soak --part $* --timeout 2400 $(ARGS)
+	@$(FORGET) build/soak/$*
 
 chaos: $(STAMP) $(COMPOSE) ## Run an application on real engines under random faults; needs root; ARGS=--help lists the options
 	@$(BIN)/python -m tests.chaos $(ARGS)
-
-short-chaos: $(STAMP) $(COMPOSE) ## Run the few faults of `make chaos` that CI runs; needs root
-	$(PYTEST) -m engine tests/chaos $(ARGS)
 
 compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
 	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s

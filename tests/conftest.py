@@ -36,6 +36,14 @@ def pytest_sessionstart() -> None:
     gc.set_threshold(OBJECTS_PER_COLLECTION)
 
 
+@pytest.hookimpl(tryfirst=True)  # Before xdist reads the groups.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """With ``--dist loadgroup``, run the engine tests of a file in order on one worker, which has their hosts."""
+    for item in items:
+        if item.get_closest_marker("engine") and not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(item.path.stem))
+
+
 def pytest_collection_finish() -> None:
     """Exclude the imported modules from garbage collection, so that they are not scanned repeatedly."""
     gc.collect()

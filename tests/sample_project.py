@@ -1,4 +1,4 @@
-"""A small temporary Git checkout, on which the tests run ``make changed`` and ``make release-check``."""
+"""A small temporary Git checkout, on which the tests run ``make changed`` and ``make soak``."""
 
 from __future__ import annotations
 
