@@ -11,7 +11,7 @@ from tests.chaos.__main__ import main
 from tests.engines.conftest import KEEP_LOGS
 from tests.engines.requirement import docker_compose, require_btrfs, require_engines, require_programs
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 FAULTS = (
     "gap:db",

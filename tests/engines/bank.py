@@ -247,6 +247,32 @@ class Bank:
         assert home is not None
         return home
 
+    def others(self, host: Host) -> list[Host]:
+        return [server for server in self.servers if server is not host]
+
+    def protected_home(self) -> Host:
+        """Return the home, once three nodes vote and all servers have a new copy."""
+        home = self.home()
+
+        def three_vote() -> bool:
+            (group,) = home.agent.ask("/v1/deployments/bank")["replication"]
+            return len(group["voters"]) == 3
+
+        self.hosts.eventually(three_vote, TIMEOUT_S, "three nodes vote")
+        self.wait_for_copies()
+        return home
+
+    @contextlib.contextmanager
+    def failing_over(self, step: str) -> Iterator[Host]:
+        """Yield the home for a fault. Then expect another host to take over, with a loss within the bound."""
+        home = self.protected_home()
+        began_at, runs = time.monotonic(), self.runs()
+        yield home
+        self.home(among=self.others(home))
+        self.wait_for_commits(not_in=runs)
+        self.check(step, may_lose_since=began_at - MAX_DATA_LOSS_S)
+        self.check_one_moment(runs)
+
     def runs(self) -> list[str]:
         """Return the run of each database that acknowledged its last commit."""
         return [commits[-1].run for commits in self.acknowledged.values()]

@@ -14,10 +14,10 @@ from typing import Any
 
 from gary.identity import is_one_off
 from tests.engines.agents import CommandResult
+from tests.engines.compose_projects import compose, write
 from tests.engines.engines import IMAGE, EngineError, RunningContainer, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import CommandError
-from tests.engines.test_from_compose import compose, write
 from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, WITH_VOLUME, File
 from tests.volume_oracle import Container
 from tests.volume_restores import answer_of

@@ -12,7 +12,6 @@ from typing import Any
 from tests.engines.engines import POSTGRES_UID, image_archive
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address, run
-from tests.engines.releases import PRESENT, Release
 from tests.engines.requirement import postgresql, require_packages
 
 DIRECTORY = Path(__file__).parents[2] / "docs" / "orders"
@@ -53,16 +52,15 @@ def _python() -> list[str]:
 class Orders:
     """Hosts with firewalls and agents. Only the first has the image, and the application's files in ``directory``."""
 
-    def __init__(self, cluster: Cluster, directory: Path, count: int = 3, release: Release = PRESENT) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, count: int = 3) -> None:
         first = cluster.hosts[0]
         first.engine.import_image(archive(), IMAGE)
         shutil.copytree(DIRECTORY, first.machine.outside(directory), dirs_exist_ok=True, copy_function=shutil.copyfile)
         self.file = directory / "compose.yaml"
         self._cluster = cluster
-        self._release = release
         for host in cluster.hosts[:count]:
             host.enable_firewall()
-        self.hosts = cluster.start_agents(count, release=release)
+        self.hosts = cluster.start_agents(count)
 
     @property
     def live(self) -> list[Host]:
@@ -106,7 +104,7 @@ class Orders:
     def bring_back(self, host: Host) -> None:
         host.power_on()
         host.enable_firewall()
-        host.agent.start(release=self._release)
+        host.agent.start()
 
         def is_converged() -> bool:
             statuses = [each.agent.ask("/v1/deployments/orders") for each in self.hosts]

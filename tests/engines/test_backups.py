@@ -1,4 +1,4 @@
-"""Tests of backups to a local S3 server and to a directory, and of restores onto new hosts and over existing data."""
+"""A journey with backups to a directory and to S3, and restores over existing data and onto new hosts."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 
 pytestmark = pytest.mark.engine
 
+NODES = 2
 IMAGE = "bank:1"
 PASSWORD = "correct-horse-battery"
 SECRET = f"RESTIC_PASSWORD={PASSWORD}\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=not-so-secret\n"
 READY_WITHIN_S = 60.0
-
 POSTGRES = """
 [ -d /data/db ] || { initdb -A trust -N /data/db && echo 'host all all all trust' >> /data/db/pg_hba.conf; } || exit
 exec postgres -D /data/db -k /tmp -c listen_addresses='*' -c max_wal_size=32MB -c shared_buffers=16MB
@@ -62,6 +62,12 @@ trap exit TERM
   done; } | sqlite3 /data/bank.db & wait
 """
 ACCOUNTS = "select sum(balance), max(balance) from account"
+SERVER = "[ -e /data/state ] || echo empty > /data/state; exec httpd -f -p 80 -h /data"
+LOAD = "touch /data/loading; while [ -e /gate/closed ]; do sleep 0.1; done; cat > /data/state"
+NAMES = ("db", "tasks.db", "db.1", "closed-db-1")
+ASKING = f"""for name in {" ".join(NAMES)}; do
+  while sleep 0.2; do state=$(timeout 1 wget -qO- http://$name/state) && echo $name $state >> /tmp/seen; done &
+done; wait"""
 
 
 def check(*command: str) -> dict[str, Any]:
@@ -119,16 +125,19 @@ def s3_server(hosts: Cluster, project: Path) -> Iterator[tuple[str, Host]]:
 
 
 @contextlib.contextmanager
-def with_restic(everyone: list[Host], version: str) -> Iterator[None]:
+def with_current_restic(everyone: list[Host]) -> Iterator[None]:
+    """The other hosts have Debian's."""
     with contextlib.ExitStack() as mounts:
-        for host in everyone if version == "current" else ():
+        for host in everyone:
             mounts.enter_context(host.having(backup_tools() / "restic", Path(str(shutil.which("restic")))))
         yield
 
 
-def deploy(host: Host, project: Path, repository: str, services: dict[str, Any], **settings: Any) -> Any:
+def deploy(
+    host: Host, project: Path, repository: str, services: dict[str, Any], name: str = "shop", **settings: Any
+) -> Any:
     file = {
-        "name": "shop",
+        "name": name,
         "x-gary": {"backup": {"repository": repository, "secret": "backup", **settings}},
         "secrets": {"backup": {"file": "backup.env"}, "token": {"external": True}},
         "volumes": {"data": {}},
@@ -138,42 +147,184 @@ def deploy(host: Host, project: Path, repository: str, services: dict[str, Any],
     return host.agent.gary("deploy", str(project / "compose.yaml"))
 
 
-@pytest.mark.parametrize(
-    ("saving", "restoring"), [("debian", "current"), pytest.param("current", "debian", marks=pytest.mark.soak)]
-)
-def test_one_restore_brings_an_application_back_after_every_host_is_lost(
-    hosts: Cluster, project: Path, saving: str, restoring: str
+@contextlib.contextmanager
+def asking(ways: Mapping[str, tuple[Machine, str, int]]) -> Iterator[set[tuple[str, str]]]:
+    """Keep fetching the database's state from each machine, address and port. Yield the ways with their answers."""
+    seen, is_over = set[tuple[str, str]](), threading.Event()
+
+    def ask(way: str) -> None:
+        machine, ip, port = ways[way]
+        machine.enter_network()
+        while not is_over.wait(0.2):
+            with contextlib.suppress(OSError):
+                seen.add((way, get(ip, "/state", port, timeout_s=1.0)))
+
+    with ThreadPoolExecutor(len(ways)) as pool:
+        askers = [pool.submit(ask, way) for way in ways]
+        try:
+            yield seen
+        finally:
+            is_over.set()
+    for asker in askers:
+        asker.result()
+
+
+def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(
+    hosts: Cluster, nodes: list[Host], project: Path
 ) -> None:
+    home, _ = everyone = nodes
+    home.engine.import_image(image_archive(), IMAGE)
+    line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
+    deploy(
+        home,
+        project,
+        str(project / "repository"),
+        {
+            "db": service(
+                line, volumes=["data:/data"], deploy={"placement": {"constraints": [f"node.hostname == {home.name}"]}}
+            )
+        },
+        "pruned",
+    )
+    data = Path(home.engine.ask("GET", "/volumes/pruned_data")["Mountpoint"])
+    run_in(everyone, "db/1", "touch", "/outside")
+    assert [row["slot"] for row in home.agent.gary("backup")["stopped"]] == ["db/1"]
+    hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
+    assert run_in(everyone, "db/1", "ls", "/outside").strip() == "/outside", "a backup keeps the container"
+    (data / "stopping").unlink()
+    (data / "gate").write_text("data")
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(home.agent.run, "backup")
+        hosts.eventually((data / "stopping").exists, READY_WITHIN_S, "db is being stopped")
+        with gate(data / "gate") as is_reached:
+            hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
+            assert not home.running()
+            home.engine.ask("POST", "/containers/prune")
+            assert not home.engine.prune_volumes()
+            home.agent.stop()
+        assert backup.result().exit_code
+    assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
+    assert len(home.engine.containers(running=False)) == 1
+
+
+def test_no_client_reaches_a_database_until_its_dump_is_loaded(
+    hosts: Cluster, nodes: list[Host], project: Path
+) -> None:
+    home, other = everyone = nodes
+    home.engine.import_image(image_archive(), IMAGE)
+    (gate_directory := project / "gate").mkdir()
+    own_port = f"http://{address(home.number)}:8080/state"
+    db = service(SERVER, volumes=["data:/data", f"{gate_directory}:/gate:ro"], stop_signal="SIGKILL") | {
+        "ports": ["8080:80", "127.0.0.1:8082:80", {"target": 80, "published": 8081, "mode": "ingress"}],
+        "healthcheck": check("wget", "-qO-", "http://db/state", own_port),
+        "deploy": {"placement": {"constraints": [f"node.hostname == {home.name}"]}},
+        "x-gary": {"address": FLOATING, "backup": {"dump": ["cat", "/data/state"], "load": ["sh", "-c", LOAD]}},
+    }
+    client = service(ASKING, stop_signal="SIGKILL", deploy={"mode": "global"})
+    deploy(home, project, str(project / "repository"), {"db": db, "client": client}, "closed")
+    run_in(everyone, "db/1", "sh", "-c", "echo saved > /data/state")
+    home.agent.gary("backup", "closed")
+    run_in(everyone, "db/1", "sh", "-c", "echo later > /data/state")
+    clients = [(host, each.id) for host in everyone for each in host.running() if each.slot != "db/1"]
+    for host, id in clients:
+        host.docker("exec", id, "sh", "-c", ": > /tmp/seen")
+    loading = Path(home.engine.ask("GET", "/volumes/closed_data")["Mountpoint"]) / "loading"
+
+    def answers() -> set[tuple[str, str]]:
+        lines = (
+            (host, line) for host, id in clients for line in host.docker("exec", id, "cat", "/tmp/seen").split("\n")
+        )
+        return {*seen, *((f"{host.name} {line.split()[0]}", line.split()[-1]) for host, line in lines if line)}
+
+    with visitor(hosts) as outside, ThreadPoolExecutor() as pool:
+        ways = {
+            "published": (outside.machine, address(home.number), 8080),
+            "floating": (outside.machine, FLOATING, 8080),
+            "ingress": (outside.machine, address(home.number), 8081),
+            "other ingress": (outside.machine, address(other.number), 8081),
+            "own address": (home.machine, address(home.number), 8080),
+            "loopback": (home.machine, "127.0.0.1", 8082),
+        }
+        every_way = {*ways, *(f"{host.name} {name}" for host in everyone for name in NAMES)}
+        with asking(ways) as seen:
+            (gate_directory / "closed").touch()
+            restore = pool.submit(other.agent.run, "restore", "closed", timeout_s=180.0)
+            hosts.eventually(loading.exists, READY_WITHIN_S, "the load begins")
+            home.agent.kill()
+            hosts.always(lambda: all(state != "empty" for _, state in answers()), 2.0, "it is closed without an agent")
+            home.agent.start()
+            hosts.eventually(lambda: not loading.exists(), READY_WITHIN_S, "the load is given up")
+            hosts.eventually(loading.exists, READY_WITHIN_S, "the load is repeated")
+            (gate_directory / "closed").unlink()
+            assert restore.result().exit_code == 0, restore.result().talk
+            assert outside.get(address(home.number), "/state", 8080) == "saved"
+            hosts.eventually(
+                lambda: answers() >= {(way, "saved") for way in every_way}, READY_WITHIN_S, "all ways are open"
+            )
+        assert {way for way, state in answers() if state == "empty"} == set()
+    assert "gary-load" not in home.machine.run(["nft", "list", "tables"])
+
+
+def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, nodes: list[Host], project: Path) -> None:
+    require_btrfs()
+    home, _ = everyone = nodes
+    home.engine.import_image(image_archive(), IMAGE)
+    files = ("/data/f", "/anonymous/f", "/files/f", "/app.conf")
+    mounts = ["data:/data", "/anonymous", "./files:/files", "./app.conf:/app.conf"]
+    services = {
+        "db": service(
+            "exec sleep 1000",
+            init=True,
+            volumes=mounts,
+            deploy={"placement": {"constraints": [f"node.hostname == {home.name}"]}},
+        )
+        | {"x-gary": {"replicate": True}}
+    }
+    (project / "files").mkdir()
+    for version in ("first", "second"):
+        (project / "app.conf").write_text(version)
+        deploy(home, project, str(project / "repository"), services)
+        assert run_in(everyone, "db/1", "cat", "/app.conf") == version
+    run_in(everyone, "db/1", "sh", "-c", f"echo saved | tee {' '.join(files)}")
+    (before,) = home.running()
+    assert home.agent.gary("backup", "shop")["stopped"] == []
+    assert [container.id for container in home.running()] == [before.id]
+
+    run_in(everyone, "db/1", "sh", "-c", f"echo later | tee {' '.join(files)}")
+    done = home.agent.run("restore", "shop")
+    assert done.exit_code == 0, done.talk
+    assert run_in(everyone, "db/1", "cat", *files).split() == ["saved"] * 4
+    assert home.docker("run", "--rm", "--network=none", "-vshop_data:/from", IMAGE, "cat", "/from/f") == "saved\n"
+    assert not (project / "files").exists()
+
+
+def test_one_restore_brings_an_application_back_after_every_host_is_lost(hosts: Cluster, project: Path) -> None:
     old, new = hosts.hosts[:2], hosts.hosts[2:3]
     (project / "site").mkdir()
     (project / "site" / "large").write_bytes(os.urandom(200_000))
     dump = {"dump": ["sqlite3", "/data/bank.db", ".dump --data-only"], "load": ["sqlite3", "-bail", "/data/bank.db"]}
     services = {
-        "db": service(POSTGRES, user="nobody", volumes=["data:/data"], stop_signal="SIGINT")
-        | {"healthcheck": check(*PSQL, "-c", "select")},
-        "bench": service(PGBENCH, secrets=["token"], volumes=["./site:/site:ro"])
-        | {"depends_on": {"db": {"condition": "service_healthy"}}}
-        | {"healthcheck": check(*PSQL, "-h", "db", "-c", "select 1 / count(*) from pgbench_history")},
-        "lite": service(SQLITE, volumes=["/data"], deploy={"placement": {"constraints": ["node.hostname != h1"]}}),
+        "web": service("exec sleep 1000", init=True, secrets=["token"], volumes=["./site:/site:ro"]),
+        "lite": service(SQLITE, volumes=["data:/data"], healthcheck=check("sqlite3", "/data/bank.db", ACCOUNTS))
+        | {"deploy": {"placement": {"constraints": ["node.hostname != h1"]}}},
         "notes": service("sqlite3 /data/bank.db 'create table if not exists note(n)'; exec sleep 1000", init=True)
         | {"volumes": ["/data"], "healthcheck": check("sqlite3", "/data/bank.db", "select * from note")}
         | {"x-gary": {"backup": dump}},
     }
-    with s3_server(hosts, project) as (repository, _), with_restic(old, saving), with_restic(new, restoring):
+    with s3_server(hosts, project) as (repository, _), with_current_restic(new):
         hosts.start_agents(2)
-        old[0].engine.import_image(image_archive(*postgresql(), "sqlite3"), IMAGE, above=[data_directory_of_nobody()])
+        old[0].engine.import_image(image_archive("sqlite3"), IMAGE)
         assert old[0].agent.run("secret", "set", "token", stdin="open sesame").exit_code == 0
         notes = " ".join(deploy(old[0], project, repository, services, schedule="0 3 1 1 *")["notes"])
         assert "outside the cluster" in notes
-        assert "each backup stops db" in notes
+        assert "each backup stops lite" in notes
         run_in(old, "notes/1", "sqlite3", "/data/bank.db", "insert into note values (42)")
-        transactions, transfers = numbers(old, "db/1", *PSQL, "-c", BALANCES)[-1], sql(old, "lite/1", ACCOUNTS)[1]
+        transfers = sql(old, "lite/1", ACCOUNTS)[1]
 
         made = old[1].agent.gary("backup", "shop")
-        assert sorted(row["slot"] for row in made["stopped"]) == ["db/1", "lite/1"]
-        assert old[0].agent.gary("status", "shop")["backup"]["last"]["id"] == made["id"]
-        assert "last check: none" not in old[0].agent.run("status", "shop", "--verbose").output
-        assert old[0].agent.gary("status", "shop")["backup"]["check"]["damage"] == ""
+        assert sorted(row["slot"] for row in made["stopped"]) == ["lite/1"]
+        status = old[0].agent.gary("status", "shop")["backup"]
+        assert (status["last"]["id"], status["check"]["damage"]) == (made["id"], "")
         hosts.eventually(lambda: hosts.count(old) == len(services), READY_WITHIN_S, "the services run again")
         assert all(PASSWORD not in host.agent.log.read_text() for host in old)
         power_off(old)
@@ -188,25 +339,43 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         restored = new[0].agent.gary("restore", "shop", *found)
         missing = {step["kind"]: step["command"] for step in restored["missing"]}
         assert (restored["id"], list(missing)) == (made["id"], ["paused", "receivers", "grants"])
-        *sums, count = numbers(new, "db/1", *PSQL, "-c", BALANCES)
-        assert len(set(sums)) == 1
-        assert count > transactions > 0
         total, moved = sql(new, "lite/1", ACCOUNTS)
         assert total == 0
-        assert moved > transfers > 0
+        assert moved > transfers
         assert sql(new, "notes/1", "select count(*), max(n) from note") == [1, 42]
-        assert run_in(new, "bench/1", "sh", "-c", "cat /run/secrets/token; wc -c < /site/large") == "open sesame200000"
+        assert run_in(new, "web/1", "sh", "-c", "cat /run/secrets/token; wc -c < /site/large") == "open sesame200000"
         assert new[0].agent.gary("status", "shop")["backup"]["is_paused"]
         new[0].agent.gary(*missing["paused"].split()[1:])
         assert new[0].agent.gary("status", "shop")["backup"]["next_at"]
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("version", ["debian", "current"])
-def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(
-    hosts: Cluster, project: Path, version: str
-) -> None:
-    with hosts.own_directories() as own, with_restic(hosts.hosts[:2], version):
+def test_an_older_restic_restores_a_busy_postgresql_on_a_new_host(hosts: Cluster, project: Path) -> None:
+    old, new = hosts.hosts[:1], hosts.hosts[1:2]
+    services = {
+        "db": service(POSTGRES, user="nobody", volumes=["data:/data"], stop_signal="SIGINT")
+        | {"healthcheck": check(*PSQL, "-c", "select")},
+        "bench": service(PGBENCH, depends_on={"db": {"condition": "service_healthy"}})
+        | {"healthcheck": check(*PSQL, "-h", "db", "-c", "select 1 / count(*) from pgbench_history")},
+    }
+    with s3_server(hosts, project) as (repository, _), with_current_restic(old):
+        hosts.start_agents(1)
+        old[0].engine.import_image(image_archive(*postgresql()), IMAGE, above=[data_directory_of_nobody()])
+        deploy(old[0], project, repository, services)
+        transactions = numbers(old, "db/1", *PSQL, "-c", BALANCES)[-1]
+        old[0].agent.gary("backup", "shop")
+        power_off(old)
+
+        new[0].agent.start()
+        new[0].agent.gary("restore", "shop", "--repository", repository, "--secret-file", str(project / "backup.env"))
+        *sums, count = numbers(new, "db/1", *PSQL, "-c", BALANCES)
+        assert len(set(sums)) == 1
+        assert count > transactions > 0
+
+
+@pytest.mark.soak
+def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(hosts: Cluster, project: Path) -> None:
+    with hosts.own_directories() as own:
         everyone = hosts.start_agents(2)
         everyone[0].engine.import_image(image_archive(), IMAGE)
         mounts = ["data:/data", "/anonymous", f"{own}/files:/files"]
@@ -239,35 +408,11 @@ def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(
         assert b"gary_node_backups_failing 0" in other.agent.read("/metrics")
 
 
-def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, project: Path) -> None:
-    require_btrfs()
-    (home,) = everyone = hosts.start_agents(1)
-    home.engine.import_image(image_archive(), IMAGE)
-    files = ("/data/f", "/anonymous/f", "/files/f", "/app.conf")
-    mounts = ["data:/data", "/anonymous", "./files:/files", "./app.conf:/app.conf"]
-    services = {"db": service("exec sleep 1000", init=True, volumes=mounts) | {"x-gary": {"replicate": True}}}
-    (project / "files").mkdir()
-    for version in ("first", "second"):
-        (project / "app.conf").write_text(version)
-        deploy(home, project, str(project / "repository"), services)
-        assert run_in(everyone, "db/1", "cat", "/app.conf") == version
-    run_in(everyone, "db/1", "sh", "-c", f"echo saved | tee {' '.join(files)}")
-    (before,) = home.running()
-    assert home.agent.gary("backup", "shop")["stopped"] == []
-    assert [container.id for container in home.running()] == [before.id]
-
-    run_in(everyone, "db/1", "sh", "-c", f"echo later | tee {' '.join(files)}")
-    done = home.agent.run("restore", "shop")
-    assert done.exit_code == 0, done.talk
-    assert run_in(everyone, "db/1", "cat", *files).split() == ["saved"] * 4
-    assert home.docker("run", "--rm", "--network=none", "-vshop_data:/from", IMAGE, "cat", "/from/f") == "saved\n"
-    assert not (project / "files").exists()
-
-
+@pytest.mark.soak
 def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_down(
     hosts: Cluster, project: Path
 ) -> None:
-    with s3_server(hosts, project) as (repository, server), with_restic(hosts.hosts[:1], "current"):
+    with s3_server(hosts, project) as (repository, server), with_current_restic(hosts.hosts[:1]):
         (home,) = everyone = hosts.start_agents(1)
         home.engine.import_image(image_archive(), IMAGE)
         slow = service("trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait", volumes=["data:/data"])
@@ -279,37 +424,11 @@ def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_do
             server.cut()
             done = backup.result()
         assert (done.exit_code, "max_downtime" in done.talk) == (1, True), done.talk
-        hosts.eventually(lambda: hosts.count(everyone) == 1, 10.0, "db runs again")
+        hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
         assert b"gary_node_backups_failing 1" in home.agent.read("/metrics")
         assert "max_downtime" in home.agent.run("doctor").output
         server.restore()
         assert home.agent.gary("backups", "shop")["backups"] == []
-
-
-def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts: Cluster, project: Path) -> None:
-    (home,) = everyone = hosts.start_agents(1)
-    home.engine.import_image(image_archive(), IMAGE)
-    line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
-    deploy(home, project, str(project / "repository"), {"db": service(line, volumes=["data:/data"])})
-    data = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"])
-    run_in(everyone, "db/1", "touch", "/outside")
-    assert [row["slot"] for row in home.agent.gary("backup")["stopped"]] == ["db/1"]
-    hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
-    assert run_in(everyone, "db/1", "ls", "/outside").strip() == "/outside", "a backup keeps the container"
-    (data / "stopping").unlink()
-    (data / "gate").write_text("data")
-    with ThreadPoolExecutor() as pool:
-        backup = pool.submit(home.agent.run, "backup")
-        hosts.eventually((data / "stopping").exists, READY_WITHIN_S, "db is being stopped")
-        with gate(data / "gate") as is_reached:
-            hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
-            assert not home.running()
-            home.engine.ask("POST", "/containers/prune")
-            assert not home.engine.prune_volumes()
-            home.agent.stop()
-        assert backup.result().exit_code
-    assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
-    assert len(home.engine.containers(running=False)) == 1
 
 
 @pytest.mark.soak
@@ -331,90 +450,7 @@ def test_a_stopped_application_is_saved_and_restored_after_its_volumes_were_prun
     assert run_in(everyone, "db/1", "cat", "/data/mark", "/anonymous/mark").split() == ["1", "2"]
 
 
-SERVER = "[ -e /data/state ] || echo empty > /data/state; exec httpd -f -p 80 -h /data"
-LOAD = "touch /data/loading; while [ -e /gate/closed ]; do sleep 0.1; done; cat > /data/state"
-NAMES = ("db", "tasks.db", "db.1", "shop-db-1")
-ASKING = f"""for name in {" ".join(NAMES)}; do
-  while sleep 0.2; do state=$(timeout 1 wget -qO- http://$name/state) && echo $name $state >> /tmp/seen; done &
-done; wait"""
-
-
-@contextlib.contextmanager
-def asking(ways: Mapping[str, tuple[Machine, str, int]]) -> Iterator[set[tuple[str, str]]]:
-    """Keep fetching the database's state from each machine, address and port. Yield the ways with their answers."""
-    seen, is_over = set[tuple[str, str]](), threading.Event()
-
-    def ask(way: str) -> None:
-        machine, ip, port = ways[way]
-        machine.enter_network()
-        while not is_over.wait(0.2):
-            with contextlib.suppress(OSError):
-                seen.add((way, get(ip, "/state", port, timeout_s=1.0)))
-
-    with ThreadPoolExecutor(len(ways)) as pool:
-        askers = [pool.submit(ask, way) for way in ways]
-        try:
-            yield seen
-        finally:
-            is_over.set()
-    for asker in askers:
-        asker.result()
-
-
-def test_no_client_reaches_a_database_until_its_dump_is_loaded(hosts: Cluster, project: Path) -> None:
-    home, other = everyone = hosts.start_agents(2)
-    home.engine.import_image(image_archive(), IMAGE)
-    (gate_directory := project / "gate").mkdir()
-    own_port = f"http://{address(home.number)}:8080/state"
-    db = service(SERVER, volumes=["data:/data", f"{gate_directory}:/gate:ro"], stop_signal="SIGKILL") | {
-        "ports": ["8080:80", "127.0.0.1:8082:80", {"target": 80, "published": 8081, "mode": "ingress"}],
-        "healthcheck": check("wget", "-qO-", "http://db/state", own_port),
-        "deploy": {"placement": {"constraints": [f"node.hostname == {home.name}"]}},
-        "x-gary": {"address": FLOATING, "backup": {"dump": ["cat", "/data/state"], "load": ["sh", "-c", LOAD]}},
-    }
-    client = service(ASKING, stop_signal="SIGKILL", deploy={"mode": "global"})
-    deploy(home, project, str(project / "repository"), {"db": db, "client": client})
-    run_in(everyone, "db/1", "sh", "-c", "echo saved > /data/state")
-    home.agent.gary("backup", "shop")
-    run_in(everyone, "db/1", "sh", "-c", "echo later > /data/state")
-    clients = [(host, each.id) for host in everyone for each in host.running() if each.slot != "db/1"]
-    for host, id in clients:
-        host.docker("exec", id, "sh", "-c", ": > /tmp/seen")
-    loading = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"]) / "loading"
-
-    def answers() -> set[tuple[str, str]]:
-        lines = (
-            (host, line) for host, id in clients for line in host.docker("exec", id, "cat", "/tmp/seen").split("\n")
-        )
-        return {*seen, *((f"{host.name} {line.split()[0]}", line.split()[-1]) for host, line in lines if line)}
-
-    with visitor(hosts) as outside, ThreadPoolExecutor() as pool:
-        ways = {
-            "published": (outside.machine, address(home.number), 8080),
-            "floating": (outside.machine, FLOATING, 8080),
-            "ingress": (outside.machine, address(home.number), 8081),
-            "other ingress": (outside.machine, address(other.number), 8081),
-            "own address": (home.machine, address(home.number), 8080),
-            "loopback": (home.machine, "127.0.0.1", 8082),
-        }
-        every_way = {*ways, *(f"{host.name} {name}" for host in everyone for name in NAMES)}
-        with asking(ways) as seen:
-            (gate_directory / "closed").touch()
-            restore = pool.submit(other.agent.run, "restore", "shop", timeout_s=180.0)
-            hosts.eventually(loading.exists, READY_WITHIN_S, "the load begins")
-            home.agent.kill()
-            hosts.always(lambda: all(state != "empty" for _, state in answers()), 4.0, "it is closed without an agent")
-            home.agent.start()
-            hosts.eventually(lambda: not loading.exists(), READY_WITHIN_S, "the load is given up")
-            hosts.eventually(loading.exists, READY_WITHIN_S, "the load is repeated")
-            (gate_directory / "closed").unlink()
-            assert restore.result().exit_code == 0, restore.result().talk
-            assert outside.get(address(home.number), "/state", 8080) == "saved"
-            hosts.eventually(lambda: answers() >= {(way, "saved") for way in every_way}, 30.0, "all ways are open")
-        assert {way for way, state in answers() if state == "empty"} == set()
-    assert "gary-load" not in home.machine.run(["nft", "list", "tables"])
-
-
+@pytest.mark.soak
 def test_an_agent_that_is_killed_during_the_switch_names_the_previous_data(hosts: Cluster, project: Path) -> None:
     (home,) = everyone = hosts.start_agents(1)
     home.engine.import_image(image_archive(), IMAGE)
@@ -441,6 +477,7 @@ def test_an_agent_that_is_killed_during_the_switch_names_the_previous_data(hosts
     assert [(path / "_data" / "f").read_text() for path in kept] == ["later\n"] * 4
 
 
+@pytest.mark.soak
 def test_a_restore_outlasts_a_killed_agent_and_then_a_power_cut(hosts: Cluster, project: Path) -> None:
     require_btrfs()
     everyone = hosts.start_agents(3)

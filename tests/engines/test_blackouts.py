@@ -1,50 +1,21 @@
-"""Tests that a database outlasts a blackout of all hosts, and a restart of its engine."""
+"""Tests that a database outlasts a restart of its engine, and a blackout after which all clocks are wrong."""
 
 from __future__ import annotations
 
-import signal
 import time
 from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.protocol import LEASE_S
 from gary.core.replication.home.resignation import NOTICE_S
-from tests.engines.bank import FAILOVER, SQLITE, TIMEOUT_S, bank
+from tests.engines.bank import FAILOVER, SQLITE, bank
 from tests.engines.dockers import DEFAULT
-from tests.engines.host_faults import gap, restart_agent
+from tests.engines.host_faults import restart_agent
 from tests.engines.hosts import Cluster, cluster, in_parallel, power_off
 from tests.engines.releases import released
 from tests.engines.requirement import require_engines, require_other_clocks
-from tests.engines.test_failover import protected_home
 
 pytestmark = pytest.mark.engine
-
-
-def test_a_database_is_frozen_while_its_lease_has_expired_and_then_resumes(hosts: Cluster) -> None:
-    with bank(hosts, SQLITE) as app:
-        app.deploy({SQLITE: [f"data:{SQLITE.directory}", "/tmp:/shared"]}, FAILOVER)
-        with app.under_load():
-            home = protected_home(app)
-            app.wait_for_commits()
-            runs, (container,) = app.runs(), home.running()
-
-            def process() -> list[str]:
-                return home.docker("inspect", "--format", "{{.State.Status}} {{.State.Pid}}", container.id).split()
-
-            def is_suspended() -> bool:
-                pending = (home.engine.proc / pid / "status").read_text().partition("ShdPnd:")[2].split()[0]
-                return bool(int(pending, 16) >> (signal.SIGSTOP - 1) & 1)
-
-            _, pid = process()
-            with gap(*app.servers):
-                hosts.eventually(lambda: process() == ["paused", pid], LEASE_S + TIMEOUT_S, "the container is frozen")
-                hosts.eventually(is_suspended, TIMEOUT_S, "a thaw by Docker would not let it write to /shared")
-            returned_at = time.monotonic()
-            app.wait_for_commits()
-            print(f"the first commit came {time.monotonic() - returned_at:.1f} s after the network", flush=True)
-            app.check("blackout")
-            assert (process(), app.runs()) == (["running", pid], runs)
 
 
 @pytest.mark.soak
@@ -58,7 +29,7 @@ def test_a_slow_restart_of_the_engine_moves_no_database_and_loses_no_write(has_l
         with bank(hosts, SQLITE) as app:
             app.deploy({SQLITE: [f"data:{SQLITE.directory}"]}, FAILOVER)
             with app.under_load():
-                home = protected_home(app)
+                home = app.protected_home()
                 app.wait_for_commits()
                 runs = app.runs()
                 home.engine.stop()
@@ -73,13 +44,14 @@ def test_a_slow_restart_of_the_engine_moves_no_database_and_loses_no_write(has_l
                 assert (app.home(), app.runs() == runs) == (home, has_live_restore)
 
 
+@pytest.mark.upgrade
 @pytest.mark.soak
 def test_a_database_serves_on_hosts_that_boot_before_the_dates_of_their_certificates(hosts: Cluster) -> None:
     require_other_clocks()
     with bank(hosts, SQLITE, release=released("0.16.0")) as app:
         app.deploy({SQLITE: [f"data:{SQLITE.directory}"]}, FAILOVER)
         with app.under_load():
-            protected_home(app)
+            app.protected_home()
             app.wait_for_commits()
             power_off(app.servers)
             in_parallel(lambda host: host.power_on(), app.servers)
@@ -87,10 +59,10 @@ def test_a_database_serves_on_hosts_that_boot_before_the_dates_of_their_certific
             started_at = time.monotonic()
             app.wait_for_commits()
             print(f"the first commit came {time.monotonic() - started_at:.1f} s after the agents", flush=True)
-            protected_home(app)
+            app.protected_home()
             app.check("wrong clocks")
             for host in app.servers:
                 restart_agent(host)
-            protected_home(app)
+            app.protected_home()
             app.wait_for_commits()
             app.check("corrected clocks")

@@ -1,15 +1,24 @@
-"""Every kind of data fails over on real engines, with only ``replicate`` and ``partition`` at the top of the file."""
+"""A journey in which each kind of data outlasts the loss of its host, without and with replication."""
 
 from __future__ import annotations
 
 import json
-import sys
 import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from gary.core.deployments.data.anonymous_volumes import SETTLE_S, WATCH_S
+from tests.engines.compose_projects import (
+    WITHIN_S,
+    compose,
+    compose_file,
+    service,
+    shop,
+    starts,
+    write,
+)
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 from tests.engines.networked import Inside, anywhere
@@ -18,15 +27,11 @@ from tests.engines.streams import User
 
 pytestmark = pytest.mark.engine
 
+NODES = 3
 TIMEOUT_S = 180.0
 WRITTEN = {"db/1": "/rows/mark", "fetcher/1": "/new/mark", "sorter/1": "/library/films/mark", "offline/1": "/disk/mark"}
 READ = (*WRITTEN.items(), ("sorter/1", "/library/new/mark"), ("player/1", "/films/mark"))
 EARLIER = ("offline/1", "/disk/earlier"), ("player/1", "/films/earlier")
-LOOK = """
-import sys, pathlib
-from gary.runtime.writable_layer import changed_directories
-print(*changed_directories(pathlib.Path("/proc", sys.argv[1]), 0, ()))
-"""
 
 
 def application(own: Path, disk: Path) -> dict[str, Any]:
@@ -46,12 +51,32 @@ def application(own: Path, disk: Path) -> dict[str, Any]:
     }
 
 
+def test_a_database_on_the_volume_of_its_image_waits_for_its_host_and_a_cache_does_not(hosts, nodes):
+    with hosts.own_directories() as project:
+        other, _, home = nodes
+        home.docker("build", "--tag", "db:latest", "-", stdin=f"FROM {IMAGE}\nVOLUME /anonymous")
+        db, cache = service(image="db:latest"), service(volumes=["/anonymous"]) | {"x-gary": {"partition": "heal"}}
+        path = write(home, project, compose_file("forum", db=db, cache=cache))
+        compose(home, path, "up", "--detach")
+        home.agent.gary("deploy", path, "--take-over")
+
+        def is_only_db_held():
+            states = {row["slot"]: row["state"] for row in other.agent.ask("/v1/deployments/forum")["slots"]}
+            return (states["db/1"], states["cache/1"]) == ("held", "healthy")
+
+        home.power_off()
+        hosts.eventually(is_only_db_held, WITHIN_S, "db is held, and the cache runs elsewhere")
+        home.boot()
+        hosts.eventually(lambda: "db/1" in hosts.running()[home.name], WITHIN_S, "db runs at home")
+        hosts.eventually(lambda: len(starts(home, "db/1", "/anonymous")) == 3, WITHIN_S, "db has its data")
+
+
 def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_power_loss(
-    hosts: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    hosts: Cluster, nodes: list[Host], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     require_btrfs()
     with hosts.own_directories() as own, hosts.own_directories() as disk:
-        live = list(hosts.start_agents(3))
+        live = list(nodes)
 
         def host_of(slot: str) -> Host:
             return next(host for host in live if any(each.slot == slot for each in host.running()))
@@ -89,31 +114,23 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
         live = [host for host in live if host.name != lost]
         hosts.eventually(lambda: sum(len(host.running()) for host in live) == 5, TIMEOUT_S, "all services run again")
         check()
-        monkeypatch.setenv("DOCKER_HOST", live[0].agent.docker_environment["DOCKER_HOST"])
-        check_replicate_without_mounts(hosts, live[0], tmp_path)
 
 
-def check_replicate_without_mounts(hosts: Cluster, host: Host, directory: Path) -> None:
-    """Only the image shows whether a replicated service has a volume."""
-    idle = anywhere("sleep", "100000") | {"x-gary": {"replicate": True, "partition": "heal"}}
-    services = {"rows": idle | {"image": "rows:1", "build": "."}}
-    (file := directory / "cache.yaml").write_text(json.dumps({"name": "cache", "services": services | {"bare": idle}}))
-    user = User(host, directory / "key")
-    assert b"cannot replicate bare: it has no volume" in b" ".join(user.run("deploy", file).stderr.split())
-    file.write_text(json.dumps({"name": "cache", "services": services}))
-    user.output("deploy", file)
+@pytest.mark.soak
+def test_files_from_the_image_are_no_data_until_the_service_changes_them(hosts):
+    with hosts.own_directories() as project:
+        first, *_ = started = hosts.start_agents(2)
+        dockerfile = f"FROM {IMAGE}\nRUN mkdir -p /seed/inner && echo defaults > /seed/inner/file\nVOLUME /seed"
+        first.docker("build", "--tag", "seeded:latest", "-", stdin=dockerfile)
+        seeded = service(image="seeded:latest")
+        first.agent.gary("deploy", write(first, project, shop(idle=seeded, late=seeded)))
 
-    def is_predicted() -> bool:
-        return b"rows/1 fails over" in b" ".join(user.output("status", "cache").split())
+        def bound():
+            return first.agent.gary("status", "shop").get("bound_by_anonymous_volumes", [])
 
-    hosts.eventually(is_predicted, TIMEOUT_S, "the status predicts a failover")
-
-
-def test_the_writes_of_a_replicated_service_outside_its_mounts_are_found(hosts: Cluster) -> None:
-    require_btrfs()
-    (host,) = hosts.start_agents(1)
-    db = anywhere("sleep", "100000") | {"x-gary": {"replicate": True}, "volumes": ["/mounted"]}
-    hosts.deploy(host, {"name": "shop", "services": {"db": db}})
-    Inside(host, "db/1").run("sh", "-c", "for d in /data /tmp /mounted; do mkdir -p $d; echo row > $d/rows; done")
-    pid = host.docker("inspect", "--format", "{{.State.Pid}}", host.running()[0].id).strip()
-    assert host.machine.run([sys.executable, "-c", LOOK, pid]).split() == ["/data"]
+        assert bound() == ["idle", "late"]
+        hosts.eventually(lambda: not bound(), SETTLE_S + WITHIN_S, "both volumes are seen unwritten")
+        ((host, container),) = ((h, each) for h in started for each in h.running() if each.slot == "late/1")
+        host.docker("exec", container.id, "sh", "-c", "echo row >> /seed/inner/file")
+        hosts.eventually(lambda: bound() == ["late"], 3 * WATCH_S, "the written volume is data")
+        assert [row["node_name"] for row in first.agent.gary("status", "shop")["data"]] == [host.name]

@@ -1,4 +1,4 @@
-"""Tests deploys beside real Docker Compose: the guard against a second instance, existing volumes and take-overs."""
+"""A journey beside real Docker Compose: the guard against a second instance, existing volumes and take-overs."""
 
 from __future__ import annotations
 
@@ -8,57 +8,31 @@ from dataclasses import replace
 
 import pytest
 
-from tests.engines.agents import CLI_TIMEOUT_S
+from tests.engines import compose_projects
+from tests.engines.compose_projects import (
+    DATA,
+    WITHIN_S,
+    compose,
+    compose_file,
+    service,
+    shop,
+    starts,
+    under_compose,
+    write,
+)
 from tests.engines.engines import IMAGE, image_archive
-from tests.engines.namespaces import run
-from tests.engines.requirement import docker_compose
 from tests.programs import images
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.usefixtures("each_compose")]
+each_compose = compose_projects.each_compose
 
-WITHIN_S = 60.0
+NODES = 3
 REFUSED = 5
-DATA = ("/named", "/relative", "/anonymous")
 
 
-def service(**more):
-    """Each start adds the container's hostname to the file ``starts`` in each directory with data."""
-    line = (
-        f"for d in {' '.join(DATA)}; do [ -d $$d ] && hostname >> $$d/starts; done; trap exit TERM; sleep 9999 & wait"
-    )
-    return {"image": IMAGE, "command": ["sh", "-c", line], "pull_policy": "never", **more}
-
-
-def shop(**services):
-    return {"name": "shop", "services": services, "volumes": {"data": {}}}
-
-
-def write(host, directory, file):
-    """Write a Compose file on this host only, and return its path there."""
-    host.machine.outside(directory).mkdir(exist_ok=True)
-    (host.machine.outside(directory) / "compose.yaml").write_text(json.dumps(file))
-    return str(directory / "compose.yaml")
-
-
-def compose(host, path, *arguments):
-    command = host.machine.entering([docker_compose(), "--file", path, *arguments], host.agent.docker_environment)
-    return run(command, timeout_s=CLI_TIMEOUT_S)
-
-
-def under_compose(host):
-    return sorted(
-        each.labels["com.docker.compose.service"] for each in host.engine.containers("com.docker.compose.project")
-    )
-
-
-def starts(host, slot, directory):
-    (container,) = (each for each in host.running() if each.slot == slot)
-    return host.docker("exec", container.id, "cat", f"{directory}/starts").split()
-
-
-def test_a_deploy_never_shares_data_with_compose_and_finds_its_volume_after_compose_down(hosts):
+def test_a_deploy_never_shares_data_with_compose_and_finds_its_volume_after_compose_down(hosts, nodes):
     with hosts.own_directories() as project:
-        first, second, home = hosts.start_agents(3)
+        first, second, home = nodes
         file = shop(db=service(volumes=["data:/named", "./files:/relative"]))
         path = write(home, project, file)
         compose(home, path, "up", "--detach")
@@ -99,51 +73,86 @@ def test_a_deploy_never_shares_data_with_compose_and_finds_its_volume_after_comp
         hosts.eventually(lambda: hosts.count() == 1, WITHIN_S, "the service starts once Compose has stopped")
 
 
-def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hostname(hosts):
+def test_compose_up_after_a_take_over_is_reported_and_a_backup_is_not(hosts, nodes):
     with hosts.own_directories() as project:
-        laptop, _, home = hosts.start_agents(3)
+        home = nodes[-1]
+        path = write(home, project, compose_file("wiki", db=service(volumes=["data:/named"], restart="always")))
+        compose(home, path, "up", "--detach")
+        home.agent.gary("deploy", path, "--take-over")
+
+        def wait_for(*codes):
+            def found():
+                status = home.agent.ask("/v1/deployments/wiki")
+                return tuple(each["code"] for each in (*status["problems"], *status["other_problems"]))
+
+            hosts.eventually(lambda: found() == codes, WITHIN_S, f"the problems are {codes}")
+
+        beside = "run", "--detach", "--volumes-from", "wiki-db-1"
+        server = [part.replace("$$", "$") for part in service()["command"]]
+        home.docker(*beside, "--label", "gary.shares-data", IMAGE, *server)
+        compose(home, path, "run", "--detach", "db", "sleep", "9999")
+        compose(home, path, "up", "--detach", "--force-recreate")
+        wait_for("second_instance")
+        for command in (["doctor"], ["deploy", path, "--timeout", "1"]):
+            said = home.agent.run(*command)
+            assert said.exit_code == 1, said.talk
+            words = (said.output + said.talk).split()
+            assert "docker update --restart no wiki-db-1 && docker stop wiki-db-1" in " ".join(words)
+        home.docker("stop", "wiki-db-1")
+        wait_for()
+
+        home.docker(*beside, IMAGE, *server)
+        wait_for("second_instance_suspected")
+        said = home.agent.run("deploy", path)
+        assert (said.exit_code, "gary.shares-data" in said.talk) == (0, True), said.talk
+
+
+def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hostname(hosts, nodes):
+    with hosts.own_directories() as project:
+        laptop, _, home = nodes
         home.docker("build", "--tag", "db:latest", "-", stdin=f"FROM {IMAGE}\nVOLUME /anonymous\nRUN echo old > /v")
         db = service(image="db:latest", restart="always", volumes=["data:/named", "./files:/relative"])
         web = service(restart="on-failure", stop_signal="SIGKILL", ports=["8080:80"], depends_on=["db"])
-        file = shop(db=db, web=web)
+        file = compose_file("store", db=db, web=web)
         path = write(home, project, file)
         compose(home, path, "up", "--detach")
         home.docker("tag", IMAGE, "db:latest")
-        hostname = home.docker("exec", "shop-db-1", "hostname").strip()
+        hostname = home.docker("exec", "store-db-1", "hostname").strip()
         checkout = write(laptop, project / "checkout", file)
         laptop.machine.outside(project / "checkout" / "files").mkdir()
         laptop.machine.outside(project / "checkout" / "files" / "starts").write_text("sample\n")
 
-        home.docker("exec", "shop-web-1", "sh", "-c", "mkdir -p /srv/db /tmp; touch /srv/db/dump.rdb /srv/a /tmp/b")
+        home.docker("exec", "store-web-1", "sh", "-c", "mkdir -p /srv/db /tmp; touch /srv/db/dump.rdb /srv/a /tmp/b")
         refused = laptop.agent.run("deploy", checkout, "--take-over")
         assert (refused.exit_code, under_compose(home)) == (REFUSED, ["db", "web"]), refused.talk
-        assert "shop-web-1 has the data of Redis in /srv/db" in refused.talk
-        home.docker("exec", "shop-web-1", "rm", "-r", "/srv/db")
+        assert "store-web-1 has the data of Redis in /srv/db" in refused.talk
+        home.docker("exec", "store-web-1", "rm", "-r", "/srv/db")
 
         done = laptop.agent.run("deploy", checkout, "--take-over")
         assert done.exit_code == 0, done.talk
-        assert re.findall(r"\S+ has \d+ files? in: .*", done.talk) == ["shop-web-1 has 1 file in: /srv/a"]
-        assert "A /srv/a" in home.docker("diff", "shop-web-1")
-        assert "Stop shop-web-1, shop-db-1, in that order" in done.talk
+        assert re.findall(r"\S+ has \d+ files? in: .*", done.talk) == ["store-web-1 has 1 file in: /srv/a"]
+        assert "A /srv/a" in home.docker("diff", "store-web-1")
+        assert "Stop store-web-1, store-db-1, in that order" in done.talk
         assert hosts.running()[home.name] == ["db/1", "web/1"]
         assert under_compose(home) == []
         assert [starts(home, "db/1", directory) for directory in DATA] == [[hostname] * 2] * 3
-        assert laptop.agent.run("exec", "shop/db", "--", "cat", "/v").output == "old\n"
+        assert laptop.agent.run("exec", "store/db", "--", "cat", "/v").output == "old\n"
 
         # Neither a container nor the agent's memory is left to tell which anonymous volume the slot had.
-        laptop.agent.gary("stop", "shop")
+        laptop.agent.gary("stop", "store")
         home.power_off()
         home.boot()
-        hosts.eventually(lambda: hosts.sees(laptop, hosts.hosts[:3]), WITHIN_S, "the host is back")
-        laptop.agent.gary("start", "shop")
+        hosts.eventually(lambda: hosts.sees(laptop, nodes), WITHIN_S, "the host is back")
+        laptop.agent.gary("start", "store")
         assert under_compose(home) == []
         assert [starts(home, "db/1", directory) for directory in DATA] == [[hostname] * 3] * 3
 
-        laptop.agent.gary("remove", "shop")
+        laptop.agent.gary("remove", "store")
         compose(home, path, "start")
-        assert home.docker("exec", "shop-db-1", "cat", "/anonymous/starts").split()[:3] == [hostname] * 3
+        assert home.docker("exec", "store-db-1", "cat", "/anonymous/starts").split()[:3] == [hostname] * 3
 
 
+@pytest.mark.soak
 def test_a_take_over_that_cannot_prepare_leaves_compose_running_and_a_retry_takes_its_fixed_subnet(hosts):
     with hosts.own_directories() as project:
         (home,) = hosts.start_agents(1)
@@ -164,6 +173,22 @@ def test_a_take_over_that_cannot_prepare_leaves_compose_running_and_a_retry_take
         assert "gary-" not in home.docker("network", "ls")
         compose(home, path, "up", "--detach", "--force-recreate")
         assert len(home.docker("exec", "shop-db-1", "cat", "/named/starts").split()) == 3
+
+
+@pytest.mark.soak
+def test_a_taken_over_anonymous_volume_is_found_after_a_prune_and_a_restart_of_the_agent(hosts):
+    with hosts.own_directories() as project:
+        (host,) = hosts.start_agents(1)
+        path = write(host, project, shop(db=service(volumes=["/anonymous"])))
+        compose(host, path, "up", "--detach")
+        host.agent.gary("deploy", path, "--take-over")
+        host.agent.gary("stop", "shop")
+        host.agent.stop()
+        host.docker("container", "prune", "--force", "--filter", "label=gary.slot")
+        host.docker("volume", "rm", *host.docker("volume", "ls", "--quiet", "--filter", "dangling=true").split())
+        host.agent.start()
+        host.agent.gary("start", "shop")
+        assert len(starts(host, "db/1", "/anonymous")) == 3
 
 
 @pytest.mark.soak

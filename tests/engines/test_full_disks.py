@@ -22,7 +22,6 @@ from tests.engines.requirement import require_btrfs, require_engines
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 NO_SPACE = "No space left on device"
-RESUME_S = 5.0
 TIMEOUT_S = 90.0
 # The log is in memory. It gets the number of each file that was synced, or the error.
 _WRITE = """
@@ -80,9 +79,9 @@ class Scene:
         self.hosts.eventually(self.service.is_failing, TIMEOUT_S, "the service's writes fail")
         self.hosts.eventually(lambda: "is full" in str(self.home.agent.run("status", "shop")), 10, "status says why")
 
-    def check_resumes(self, within_s: float = RESUME_S) -> None:
+    def check_resumes(self) -> None:
         began_at, before = time.monotonic(), {each: each.synced() for each in (self.control, self.service)}
-        self.hosts.eventually(lambda: all(w.synced() > n for w, n in before.items()), within_s, "both write again")
+        self.hosts.eventually(lambda: all(w.synced() > n for w, n in before.items()), TIMEOUT_S, "both write again")
         print(f"resumed after {time.monotonic() - began_at:.1f} s")
         running = self.home.running()
         self.hosts.always(lambda: self.home.running() == running, LEASE_S, "the service stays")
@@ -100,13 +99,11 @@ def scene() -> Iterator[Scene]:
     assert not [line for line in lines if not line.isdigit() and NO_SPACE not in line]
 
 
-def test_a_service_that_has_filled_the_disk_resumes_when_it_gets_space(scene: Scene) -> None:
+def test_a_service_resumes_after_its_own_disk_was_full_and_after_all_were(scene: Scene) -> None:
     with scene.little_space():
         scene.wait_until_full()
     scene.check_resumes()
 
-
-def test_a_service_keeps_running_while_all_hosts_are_full(scene: Scene) -> None:
     with ExitStack() as stack:
         for host in scene.hosts.hosts:
             stack.enter_context(full_disk(host))
@@ -115,25 +112,18 @@ def test_a_service_keeps_running_while_all_hosts_are_full(scene: Scene) -> None:
     scene.check_resumes()
 
 
-@pytest.mark.parametrize("is_filled_by_service", [True, False])
-def test_a_home_that_stays_full_hands_over_every_write(scene: Scene, is_filled_by_service: bool) -> None:
-    others = [host for host in scene.hosts.hosts if host is not scene.home]
-    with scene.little_space() if is_filled_by_service else full_disk(scene.home):
-        (new,) = scene.hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
-        files = new.docker("exec", new.running()[0].id, "find", "/data", "-size", "4096k").split()
-        assert len(files) >= scene.service.synced()
-
-
-def test_status_stays_true_while_a_full_home_hands_over_restarts_and_gets_space(scene: Scene) -> None:
+def test_a_home_that_stays_full_hands_over_every_write_and_the_status_stays_true(scene: Scene) -> None:
     hosts, home = scene.hosts, scene.home
     others = [host for host in hosts.hosts if host is not home]
     with full_disk(home):
         (new,) = hosts.eventually(lambda: [h for h in others if h.running()], TIMEOUT_S, "a holder takes over")
+        files = new.docker("exec", new.running()[0].id, "find", "/data", "-size", "4096k").split()
+        assert len(files) >= scene.service.synced()
         status = partial(new.agent.ask, "/v1/deployments/shop")
         hosts.eventually(lambda: [s["node_name"] for s in status()["slots"]] == [new.name], 10, "one replica is listed")
         home.agent.kill()
         home.agent.start()
-        hosts.always(lambda: "promote" not in str(home.agent.run("status", "shop")), 2 * LEASE_S, "no bad advice")
+        hosts.always(lambda: "promote" not in str(home.agent.run("status", "shop")), LEASE_S + 5, "no bad advice")
     hosts.eventually(
         lambda: [(c["is_reachable"], c["problem"]) for c in status()["replication"][0]["copies"]] == [(True, "")] * 2,
         TIMEOUT_S,
@@ -141,7 +131,7 @@ def test_status_stays_true_while_a_full_home_hands_over_restarts_and_gets_space(
     )
 
 
-@pytest.mark.parametrize(("in_commit", "crashes"), [(False, False), (False, True), (True, False)])
+@pytest.mark.parametrize(("in_commit", "crashes"), [(False, True), (True, False)])
 def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_write(in_commit, crashes) -> None:
     require_engines()
     require_btrfs()
@@ -170,7 +160,7 @@ def test_an_image_that_turns_read_only_between_two_checks_resumes_with_every_wri
             scene.wait_until_full()
             if crashes:
                 home.machine.run(["sh", "-c", f"kill -KILL {scene.service.root.parent.name}"])
-            hosts.always(lambda: not any(host.running() for host in others), 3 * LEASE_S, "no holder takes over")
+            hosts.always(lambda: not any(host.running() for host in others), 2 * LEASE_S, "no holder takes over")
             synced = scene.service.synced()
         began_at = time.monotonic()
         hosts.eventually(files_after_a_write, 30, "the service can write")

@@ -1,4 +1,4 @@
-"""Hosts are rebooted under load, after a drain or with only an orderly shutdown."""
+"""A journey under load, in which no request fails: an update, a drain and an orderly shutdown."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import pytest
 
 from tests.engines.hosts import JOIN_TIMEOUT_S, Cluster, Host
 from tests.engines.namespaces import address
-from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, service
-from tests.engines.test_start_first import asking_patiently
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, asking_patiently, service
 
 pytestmark = pytest.mark.engine
 
+NODES = 4
 Step = Callable[[Cluster, Host, Host], None]
 """Takes a host of the cluster out of service. The last argument is a host that stays up."""
 
@@ -52,9 +52,9 @@ def reboot_after_a_shutdown(hosts: Cluster, host: Host, other: Host) -> None:
     boot(hosts, host, other)
 
 
-def assert_no_request_fails(hosts: Cluster, steps: Sequence[Step]) -> None:
+def assert_no_request_fails(hosts: Cluster, nodes: Sequence[Host], steps: Sequence[Step]) -> None:
     """Apply each of ``steps`` to another host that runs a replica, while two clients send requests."""
-    *workers, last = hosts.start_agents(4)
+    *workers, last = nodes
     web = anywhere(*answering("echo ok"), replicas=2, constraints=(f"node.hostname != {last.name}",))
     web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
     caller = service(last, *asking_patiently(f"web {PORT}"))
@@ -84,11 +84,39 @@ def assert_no_request_fails(hosts: Cluster, steps: Sequence[Step]) -> None:
     assert [set(each) for each in counts] == [{"ok"}, {"ok"}]
 
 
-def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts: Cluster) -> None:
-    assert_no_request_fails(hosts, [drain, shut_down])
+def test_no_request_through_a_shared_network_or_ingress_is_lost_to_a_default_update(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second, *_ = nodes
+    clients, shared = (Inside(first, "proxy/1"), Inside(second, "visitor/1")), {"edge": {"external": True}}
+
+    def deploy(version: str) -> None:
+        web = anywhere(*answering(f"echo {version}"), replicas=2) | {"networks": ["default", "edge"]}
+        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+        hosts.deploy(second, {"name": "site", "services": {"web": web}, "networks": shared})
+
+    def responses(client: Inside) -> list[str]:
+        return client.run("cat", "/tmp/answers").splitlines()
+
+    deploy("one")
+    proxy = service(first, *asking_patiently(f"web {PORT}")) | {"networks": ["edge"]}
+    visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
+    hosts.deploy(first, {"name": "front", "services": {"proxy": proxy, "visitor": visitor}, "networks": shared})
+    hosts.eventually(
+        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
+    )
+    before = [len(responses(client)) - 1 for client in clients]
+    deploy("two")
+
+    for client, since in zip(clients, before, strict=True):
+        assert set(responses(client)[since:]) == {"one", "two"}
+
+
+def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts: Cluster, nodes: list[Host]) -> None:
+    assert_no_request_fails(hosts, nodes, [drain, shut_down])
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("reboot", [reboot_after_a_drain, reboot_after_a_shutdown])
-def test_no_request_fails_while_three_hosts_are_rebooted_in_turn(hosts: Cluster, reboot: Step) -> None:
-    assert_no_request_fails(hosts, [reboot] * 3)
+def test_no_request_fails_while_hosts_are_rebooted_in_turn(hosts: Cluster) -> None:
+    steps = [reboot_after_a_drain, reboot_after_a_shutdown, reboot_after_a_shutdown]
+    assert_no_request_fails(hosts, hosts.start_agents(NODES), steps)

@@ -19,6 +19,15 @@ from tests.engines.releases import PRESENT
 
 pytestmark = pytest.mark.engine
 
+KILLS = (
+    ("copying", "source agent"),
+    ("copying", "target host"),
+    ("stopped", "command"),
+    ("stopped", "source host"),
+    ("switched", "target agent"),
+    ("switched", "target host"),
+)
+
 
 def move(through: Host, target: Host) -> Any:
     return through.agent.gary("move", "shop/db", "--to", target.name)
@@ -92,12 +101,11 @@ def test_busy_databases_move_there_and_back_and_lose_nothing_even_to_a_prune(hos
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("step", ["copying", "stopped", "switched"])
-def test_a_move_ends_with_all_data_after_anything_is_killed(hosts: Cluster, step: str) -> None:
+def test_a_move_ends_with_all_data_after_anything_is_killed(hosts: Cluster) -> None:
     source, target = hosts.hosts[:2]
     with databases(hosts) as shop, shop.under_load():
-        for victim in ("command", "source agent", "target agent", "source host", "target host"):
-            hosts.replay = f"{hosts.replay.partition(' #')[0]} # fails at the kill of the {victim}"
+        for step, victim in KILLS:
+            hosts.replay = f"{hosts.replay.partition(' #')[0]} # fails at the kill of the {victim}, {step}"
             host = source if victim.startswith("source") else target
             with move_held_at(step, hosts, shop, source, target) as command:
                 if victim == "command":

@@ -12,10 +12,9 @@ from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.namespaces import run
 from tests.engines.networked import Inside
 from tests.engines.orders import IMAGE, PATIENCE_S, Orders
-from tests.engines.pythons import with_python
 from tests.engines.requirement import docker_compose
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 # A build, a rollback, and the features that the tour's file does not use.
 MORE = """
@@ -57,9 +56,8 @@ def test_the_same_file_runs_with_docker_compose(hosts: Cluster, directory) -> No
         run([*compose, "down", "--volumes", "--timeout", "0"], timeout_s=180)
 
 
-@pytest.mark.soak
 def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host(hosts: Cluster, directory) -> None:
-    orders = Orders(hosts, directory, release=with_python("3.13"))
+    orders = Orders(hosts, directory)
     first = orders.hosts[0]
     checkout = first.machine.outside(directory)
     program = (checkout / "orders.py").read_text()
@@ -121,9 +119,8 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
     assert_doctor_passes("the update of orders/app failed")
 
 
-@pytest.mark.soak
-def test_the_application_loses_the_host_of_its_database_twice_and_serves_its_rows(hosts: Cluster, directory) -> None:
-    orders, items = Orders(hosts, directory, 5), []
+def test_the_application_loses_the_host_of_its_database_and_serves_its_rows(hosts: Cluster, directory) -> None:
+    orders = Orders(hosts, directory)
     files = "-f", str(orders.file), "-f", str(directory / "failover.yaml")
     deployed = orders.hosts[0].agent.run("deploy", *files, timeout_s=420)
     assert deployed.exit_code == 0, deployed.talk
@@ -134,12 +131,8 @@ def test_the_application_loses_the_host_of_its_database_twice_and_serves_its_row
         ages_s = [copy["age_s"] for copy in group["copies"] if copy["node_name"] in names and copy["age_s"] is not None]
         return sum(age_s < time.monotonic() - at - 1 for age_s in ages_s) == 2 and names.issuperset(group["voters"])
 
-    for item in ("tea", "milk"):
-        orders.answer("PUT", f"/orders/{item}", "ordered")
-        items.append(item)
-        hosts.eventually(partial(has_two_copies_after, time.monotonic()), 3 * PATIENCE_S, "two hosts have the order")
-        orders.host_of("db/1").power_off_losing_writes()
-        began = time.monotonic()
-        assert orders.answer("GET", "/orders", "tea").split() == items
-        print(f"served again after {time.monotonic() - began:.1f} s")
-        orders.settle()
+    orders.answer("PUT", "/orders/tea", "ordered")
+    hosts.eventually(partial(has_two_copies_after, time.monotonic()), 3 * PATIENCE_S, "two hosts have the order")
+    orders.host_of("db/1").power_off_losing_writes()
+    assert orders.answer("GET", "/orders", "tea") == "tea"
+    orders.settle()

@@ -11,7 +11,7 @@ from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.patroni import PATIENCE_S, Patroni, Writer, guide_commands
 from tests.engines.requirement import require_engines
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 CUT_OFF_S = 2.0
 
@@ -43,7 +43,6 @@ def test_no_acknowledged_row_is_lost_with_the_primarys_host_which_returns_as_a_s
         hosts.eventually(lambda: not writer.missing(primary), PATIENCE_S, "the old primary has all rows")
 
 
-@pytest.mark.soak
 def test_no_acknowledged_row_is_lost_in_an_update_a_reboot_or_the_replacement_of_a_host(hosts: Cluster) -> None:
     patroni = Patroni(hosts)
     patroni.deploy()

@@ -263,4 +263,5 @@ class Mosquitto(Program):
         return self.project.run("mosquitto", program, "-h", "mosquitto", *words)
 
 
-PROGRAMS = (PostgreSQL, WordPress, Redis, Sentinel, MongoDB, RabbitMQ, Prometheus, Mosquitto)
+PAIRS = ((PostgreSQL, Redis), (WordPress, Mosquitto), (MongoDB, Sentinel), (RabbitMQ, Prometheus))
+"""The programs that share a cluster."""

@@ -105,13 +105,6 @@ POSTGRES = Image(
 )
 POSTGRES_WITH_INIT = replace(POSTGRES, name="postgres-with-init", layers=_postgresql_with_tools)
 REDIS = Image("redis", lambda: _installed("redis-server", "redis-cli"), "redis-server", ["/data"], directory="/data")
-NEWER_REDIS = Image(
-    "newer-redis",
-    lambda: _conda_forge(["redis-server=8"], "bin/redis-*", "lib/*.so*"),
-    "redis-server --protected-mode no",
-    volumes=["/data"],
-    directory="/data",
-)
 MARIADB = Image("mariadb", lambda: [image_archive(), mariadb_layer()], "mariadbd", ["/var/lib/mysql"])
 MARIADB_WITH_INIT = replace(
     MARIADB, name="mariadb-with-init", layers=lambda: _debian("mariadb-client", "mariadb-server-core")

@@ -19,7 +19,7 @@ from tests.engines.requirement import backup_tools, require_engines
 from tests.programs import images
 from tests.programs.images import Image
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 GUIDE = REPOSITORY / "docs" / "operating" / "database-dumps.md"
 PASSWORD = "change me"
@@ -82,7 +82,7 @@ def shop() -> Iterator[Shop]:
     "environment",
     [
         {"POSTGRES_DB": "shop", "POSTGRES_USER": "Shop-admin", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"},
-        pytest.param({"POSTGRES_PASSWORD": PASSWORD}, marks=pytest.mark.soak),
+        {"POSTGRES_PASSWORD": PASSWORD},
     ],
     ids=("named", "defaults"),
 )
@@ -105,7 +105,6 @@ def test_postgresql_gets_back_exactly_its_databases_and_roles(shop: Shop, enviro
     assert "former" not in shop.psql(admin, "SELECT datname FROM pg_database", "SELECT rolname FROM pg_roles")
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("load", "failures"),
     [
@@ -136,7 +135,6 @@ def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, l
     assert shop.psql("user=postgres", "TABLE orders") == ["2"]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("name", ["MariaDB", "MySQL"])
 def test_mariadb_and_mysql_get_back_exactly_their_databases_and_users(shop: Shop, name: str) -> None:
     def sql(statements: str, user: str = "root", password: str = PASSWORD) -> list[str]:

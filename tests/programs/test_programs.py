@@ -4,30 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.clients import PROGRAMS, PostgreSQL, Program, Redis
+from tests.programs.clients import PAIRS, Program
 from tests.programs.journey import journey
 
-pytestmark = pytest.mark.engine
-WITH_DRILLS = [pytest.mark.soak, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.timeout(1200)]
 
 
-@pytest.mark.parametrize(
-    ("programs", "has_drills"),
-    [
-        pytest.param((PostgreSQL, Redis), False, id="postgresql-and-redis"),
-        *(pytest.param((program,), True, id=program.name, marks=WITH_DRILLS) for program in PROGRAMS),
-    ],
-)
-def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(
-    programs: tuple[type[Program], ...], has_drills: bool
-) -> None:
+@pytest.mark.parametrize("programs", PAIRS, ids=lambda pair: "-and-".join(program.name for program in pair))
+def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(programs: tuple[type[Program], ...]) -> None:
     with journey(*programs) as steps:
         steps.start_under_compose()
         steps.cut_power_under_compose()
         steps.take_over()
         steps.replicate()
-        if has_drills:
-            steps.drill()
+        steps.drill()
         steps.fail_over()
         steps.move_back()
         steps.return_to_compose()
