@@ -15,6 +15,7 @@ class ProblemCode(StrEnum):
     ADDRESS_FAILING = "address_failing"
     ADDRESS_NOT_HELD = "address_not_held"
     NODE_NOT_RESPONDING = "node_not_responding"
+    NODE_TOO_OLD = "node_too_old"
     OUT_OF_MEMORY = "out_of_memory"
     DISK_SATURATED = "disk_saturated"
     REPLICA_FAILING = "replica_failing"

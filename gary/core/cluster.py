@@ -20,9 +20,11 @@ from gary.core.host.host_policy import Access
 from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile
+from gary.errors import CommandError, ErrorCode
 from gary.host_faults import HostFault, Overload
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template
+from gary.versions import OLDEST_PEER, UPGRADE_THAT_NODE, is_too_old, too_old
 from gossip import Layered, RoundTrip, Status, Swim
 
 VANISHED_TOGETHER_S = 15.0
@@ -32,7 +34,7 @@ FORGOTTEN_MAX = 10_000
 """The maximum number of nodes whose downtime is still tracked after gossip has forgotten them."""
 _FORECAST: Final = Overload.MEMORY_FALLING
 
-_WITHOUT_SECRET_WITNESSES = ("0.14.", "0.15.", "0.16.", "0.17.")
+_WITHOUT_SECRET_WITNESSES = "0.17."
 
 
 class NodeChange(Enum):
@@ -84,6 +86,8 @@ class Cluster:
         self.given_up: frozenset[NodeId] = frozenset()
         """The nodes whose agent did not restart within the grace period, and that are still down."""
         self.expelled: frozenset[NodeId] = frozenset()
+        self.refused: dict[NodeId, str] = {}
+        """The version of each node, up or down, whose last profile shows a Gary that is too old; see ``old_peers``."""
         self.zones = Zones(node, self.room)
         self._node = node
         self._swim = swim
@@ -110,7 +114,7 @@ class Cluster:
         self._unnamed: set[NodeId] = set()
         self._owners: dict[DeploymentId, set[NodeId]] = {}
         self._older: frozenset[NodeId] = frozenset()
-        """The nodes that support only older data formats than this node."""
+        """The nodes for which ``reads`` is an older data format than this node's."""
 
     # Updates
 
@@ -186,7 +190,9 @@ class Cluster:
             self._draining ^= {node}
         if profile.room.only_votes is not (node in self._vote_only):
             self._vote_only ^= {node}
-        if (profile.reads < formats.READS) is not (node in self._older):
+        if before is None or before.version != profile.version:
+            self._judge_version(node, profile.version)
+        if (self.reads(node) < formats.READS) is not (node in self._older):
             self._older ^= {node}
         if node in self._unnamed:
             self._unnamed.discard(node)
@@ -195,6 +201,14 @@ class Cluster:
             self.revision += 1
             return NodeChange.OFFERS
         return NodeChange.NONE if _capacity(before.room) == _capacity(profile.room) else NodeChange.CAPACITY
+
+    def _judge_version(self, node: NodeId, version: str) -> None:
+        name = self.display_name(node)
+        if is_too_old(version):
+            self.refused[node] = version
+            self._log_event("upgrade", f"refusing to work with a node: {too_old(name, version)}; {UPGRADE_THAT_NODE}")
+        elif self.refused.pop(node, None):
+            self._log_event("upgrade", f"working with node {name} again: it runs Gary {OLDEST_PEER} or later")
 
     def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
         """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
@@ -296,6 +310,7 @@ class Cluster:
         self._draining -= {node}
         self._vote_only -= {node}
         self._older -= {node}
+        self.refused.pop(node, None)
         self.left -= {node} - self.expelled
         self._unnamed.discard(node)
 
@@ -407,11 +422,27 @@ class Cluster:
         return self._advertising.profile() if node == self._node else self._profiles.get(node)
 
     def reads(self, node: NodeId) -> int:
-        """Return the newest data format that ``node`` can read, or 0 if it has not published its profile."""
+        """Return the newest data format that ``node`` can read, or 0 if it has not published its profile.
+
+        A refused node counts as too old for every document.
+        """
         if node == self._node:
             return formats.READS
         profile = self._profiles.get(node)
-        return 0 if profile is None else profile.reads
+        return 0 if profile is None else formats.FIRST if node in self.refused else profile.reads
+
+    def refusal(self, node: NodeId) -> CommandError | None:
+        """Return the error for requests to and from ``node`` if it is refused. Callers handle it like an outage."""
+        if node not in self.refused:
+            return None
+        return CommandError(
+            ErrorCode.UNAVAILABLE, too_old(self.display_name(node), self.refused[node]), UPGRADE_THAT_NODE
+        )
+
+    def refused_members(self, state: State) -> dict[NodeId, str]:
+        """Return the version of each refused member of a deployment that is up, or whose agent is awaited."""
+        members = (node for node in sorted(self.refused) if node in state.holders)
+        return {node: self.refused[node] for node in members if node in self.alive or node in self.awaited}
 
     def advertised(self, node: NodeId) -> AvailableResources | None:
         """Return the free resources that a peer last advertised, or None if they are unknown."""
@@ -473,6 +504,7 @@ class Cluster:
             unreachable=self.unreachable,
             cannot_hold=self._cannot_hold,
             zones=self.zones,
+            refused_members=self.refused_members(state) if self.refused else {},
             keeps_unused_secret=state.value is not None and not any(map(self._drops_unused_secrets, self.alive)),
         )
 
@@ -567,6 +599,7 @@ def _features(profile: Profile) -> tuple[object, ...]:
     return (
         _room_features(profile.room),
         profile.reads,
+        profile.version,
         profile.tunnel_port,
         profile.keeps,
         profile.is_drained,

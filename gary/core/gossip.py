@@ -165,14 +165,16 @@ class Gossip:
         if advertisement is None or profile is None or profile.room.node != node or node_id_of(profile.key) != node:
             here.counters["advertisements_malformed"] += 1
         else:
-            if (change := here.cluster.update_profile(node, profile)) is not NodeChange.NONE:
+            was_refused, change = node in here.cluster.refused, here.cluster.update_profile(node, profile)
+            if was_refused and node not in here.cluster.refused and node in here.cluster.alive:
+                change = NodeChange.CAME  # The syncs at its real return were dropped.
+            if change is not NodeChange.NONE:
                 here.members_changed(node, change)
             if node in here.enrolment.peers and profile.name != here.enrolment.name_of(node):
                 self.have_peers_changed = True
             here.losses.advertised(node, advertisement.names)
             here.peer_advertised(node, advertisement.names)
             here.record_peer_data(node, profile.keeps)
-            here.settle(profile.settled)
             self._notify_of_removals(node)
 
     def _notify_of_removals(self, node: NodeId) -> None:

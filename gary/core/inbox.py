@@ -40,6 +40,7 @@ from gary.core.messaging.messages import (
     Without,
     decode,
 )
+from gary.core.messaging.old_peers import exchanged_parts
 from gary.core.messaging.rpc import PACED, RequestServer, arguments_of
 from gary.core.node import Node
 from gary.identity import WITNESS, DeploymentId, NodeId
@@ -57,6 +58,8 @@ class Inbox:
             message = decode(payload)
             if message is None:
                 self._here.counters["messages_unknown"] += 1
+            elif sender in self._here.cluster.refused:
+                self._received_from_refused(sender, message)
             else:
                 self._received(sender, message)
         except MalformedMessage:
@@ -66,6 +69,15 @@ class Inbox:
         """Cancel the responses that are being streamed to ``node``, because it is down."""
         for responder in self._serving.gone(node):
             self._here.commands.cancel_responder(responder)
+
+    def _received_from_refused(self, sender: NodeId, message: Message) -> None:
+        here, parts = self._here, exchanged_parts(message)
+        for part in parts:
+            self._received(sender, part)
+        if not parts:
+            here.counters["messages_refused"] += 1
+        if isinstance(message, Request) and (refusal := here.cluster.refusal(sender)) is not None:
+            here.outbox.reject(sender, message, refusal)
 
     def _received(self, sender: NodeId, message: Message) -> None:
         here, now = self._here, self._here.clock.now

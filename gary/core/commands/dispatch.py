@@ -13,7 +13,7 @@ from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.command import Command, Json, LocalResponder, deployment_name
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, find_deployment, may_be_held
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.preconditions import is_peer, not_held, wait_for_sync
+from gary.core.commands.preconditions import check_no_member_is_refused, is_peer, not_held, wait_for_sync
 from gary.core.deployments.deployment import Deployment
 from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.core.tasks import TASKS_MAX, Future
@@ -26,6 +26,12 @@ _DEPLOYMENT_ID = Field("deployment", text(512))
 _ALWAYS_LOADED = (ops.VERSION, ops.CONTENT_HOLDINGS)
 """Failover must not wait for an import, and an agent that cannot load code must still tell its version."""
 _NEED_NEWEST_DOCUMENT = (ops.SCALE, ops.RESTART, ops.STOP, ops.START, ops.ROLLBACK, ops.RUN, ops.RESOLVE_RUN)
+_NEED_ALL_MEMBERS = (
+    *_NEED_NEWEST_DOCUMENT,
+    *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
+    *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL),
+)
+"""These start, stop or move containers, so they are refused while a member's Gary is too old to learn of that."""
 
 
 def module_of(handler: str) -> str:
@@ -76,6 +82,10 @@ class Commands:
         command = replace(command, arguments=arguments)
         if deployment is not None and operation in _NEED_NEWEST_DOCUMENT:
             await wait_for_sync(self._node, deployment)
+        if self._node.cluster.refused and operation in _NEED_ALL_MEMBERS:
+            named = self._node.deployments.get(self._node.enrolment.id_of(deployment_name(arguments)))
+            if (changed := deployment or named) is not None:
+                check_no_member_is_refused(self._node, changed)
         work = self.load(name)(self._node, command, *(() if deployment is None else (deployment,)))
         return await (self._node.tasks.shield(work) if Trait.UNINTERRUPTIBLE in operation.traits else work)
 

@@ -11,6 +11,7 @@ from gary.core.tasks import Future, TaskFailed, TimedOut, wait_for
 from gary.core.trust import tokens
 from gary.core.trust.tokens import BadToken, Token
 from gary.errors import CommandError, ErrorCode
+from gary.versions import UPGRADE_GUIDE, too_old
 from gossip import JoinFailed, JoinFailure, Status
 
 JOIN_WAIT_S = 15.0
@@ -48,8 +49,19 @@ async def join(here: CommandedNode, command: Command) -> Json:
         code = ErrorCode.REFUSED if failure.reason is JoinFailure.SELF else ErrorCode.UNAVAILABLE
         message, hint = _join_error(failure.address, failure.reason, failure.detail)
         raise CommandError(code, message, _ip_version_hint(here.swim.address, failure) or hint)
+    _check_versions(here)
     here.events.tell("member", f"joined a cluster of {counted(len(here.cluster.alive), 'node')}")
     return _membership(here)
+
+
+def _check_versions(here: CommandedNode) -> None:
+    """Raise if this node has joined only nodes that it refuses. They show their version only to a member."""
+    cluster = here.cluster
+    peers = [node for node in cluster.alive if node != here.node and cluster.profile(node)]
+    if peers and all(node in cluster.refused for node in peers):
+        cause = too_old(cluster.display_name(peers[0]), cluster.refused[peers[0]])
+        hint = f"upgrade the other nodes, or run 'gary leave' here; {UPGRADE_GUIDE}"
+        raise CommandError(ErrorCode.REFUSED, f"this node has joined the cluster, but gets no work: {cause}", hint)
 
 
 async def _work_alone(here: CommandedNode) -> Json:

@@ -9,6 +9,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
+from gary.versions import UPGRADE_THAT_NODE, too_old
 
 FIRST_LISTING_WAIT_S = 2.0
 SYNC_WAIT_S = 2 * BOOT_GRACE_S
@@ -40,6 +41,13 @@ def check_not_on_hold(here: CommandedNode, action: str) -> None:
     """Raise ``CommandError`` if this node is on hold, so that its documents and data may be outdated."""
     if here.is_on_hold:
         raise CommandError(ErrorCode.REFUSED, f"cannot {action}: {ON_HOLD}", f"use another node; {HOLD_OVERRIDE}")
+
+
+def check_no_member_is_refused(here: CommandedNode, deployment: Deployment) -> None:
+    """Raise ``CommandError`` if a member's Gary is too old, so that it would not learn of a change."""
+    for node, version in here.cluster.refused_members(deployment.state).items():
+        message = f"cannot change {deployment.name}: {too_old(here.cluster.display_name(node), version)}"
+        raise CommandError(ErrorCode.REFUSED, message, UPGRADE_THAT_NODE)
 
 
 async def wait_for_first_listing(here: CommandedNode) -> None:

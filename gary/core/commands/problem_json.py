@@ -14,7 +14,7 @@ from gary.core.commands.replies.status_json import is_converged, with_last_known
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.group_health import awaits_restart
-from gary.core.deployments.health.problems import Naming, Problem, host_problems, problems
+from gary.core.deployments.health.problems import Naming, Problem, host_problems, of_version, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
 from gossip import Status
 
@@ -62,7 +62,9 @@ def host_problem_rows(here: CommandedNode) -> list[Json]:
     """Return the problems of all live hosts."""
     view, names = here.cluster.view(State()), here.cluster.display_name
     nodes = sorted({*view.faults, *view.unreachable}, key=lambda node: (names(node), node))
-    return [problem.to_json(names) for node in nodes for problem in host_problems(node, view, names)]
+    faults = (problem for node in nodes for problem in host_problems(node, view, names))
+    versions = (of_version(*each) for each in sorted(here.cluster.refused.items()) if each[0] in view.alive)
+    return [problem.to_json(names) for problem in (*faults, *versions)]
 
 
 def problem_gauges(here: CommandedNode) -> dict[str, Counter[Labels]]:

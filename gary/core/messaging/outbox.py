@@ -5,16 +5,30 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
+import msgpack
+
 from gary.core.clock import Clock
 from gary.core.messaging.messages import Cancel, Message, More, Request, Response, encode
+from gary.core.messaging.old_peers import exchanged_parts
+from gary.errors import CommandError
 from gary.identity import NodeId
 from gossip import Effect, Lane, Swim
 
 
 class Outbox:
-    """The sender of messages to other nodes. ``perform`` handles the effects that the gossip layer returns."""
+    """The sender of messages to other nodes. ``perform`` handles the effects that the gossip layer returns.
 
-    def __init__(self, swim: Swim, clock: Clock, perform: Callable[[Sequence[Effect]], None]) -> None:
+    ``is_refused(node)``: its Gary is too old; see ``old_peers``.
+    """
+
+    def __init__(
+        self,
+        swim: Swim,
+        clock: Clock,
+        perform: Callable[[Sequence[Effect]], None],
+        is_refused: Callable[[NodeId], bool] = lambda node: False,
+    ) -> None:
+        self._is_refused = is_refused
         self._swim = swim
         self._clock = clock
         self._perform = perform
@@ -26,7 +40,13 @@ class Outbox:
         if node == self._swim.node and isinstance(message, Request | Response | More | Cancel):
             self.looped.append(encode(message))
         else:
-            self._perform(self._swim.send(node, encode(message), lane))
+            for part in exchanged_parts(message) if self._is_refused(node) else (message,):
+                self._perform(self._swim.send(node, encode(part), lane))
+
+    def reject(self, node: NodeId, request: Request, error: CommandError) -> None:
+        """Answer ``request`` with ``error``, even if ``node`` is refused. Every release shows that to its user."""
+        response = Response(request.id, 0, True, msgpack.packb(error.to_json()))
+        self._perform(self._swim.send(node, encode(response), Lane.BULK))
 
     def broadcast(self, key: str, body: bytes) -> None:
         """Broadcast ``body`` to every node in the cluster through gossip."""

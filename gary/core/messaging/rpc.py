@@ -5,7 +5,7 @@ id, and does not act twice. Response items have sequence numbers, so gaps are de
 stores none of its content.
 
 A long response can be *paced*: the client sends ``More`` to say how many items it can accept, and the producer waits
-while the responder ``is_full``. Gary 0.1 ignores both the argument ``PACED`` and that message.
+while the responder ``is_full``.
 """
 
 from __future__ import annotations
@@ -91,7 +91,8 @@ class _PendingRequest:
 class Requests:
     """The client side of requests to other nodes. ``after(delay_s, due)`` must call ``due(now)`` after the delay.
 
-    ``round_trip_s(node)`` returns the measured round-trip time to a node.
+    ``round_trip_s(node)`` returns the measured round-trip time to a node. ``refusal(node)`` returns the error for a
+    node that will not respond, or None.
     """
 
     def __init__(
@@ -100,11 +101,13 @@ class Requests:
         next_id: Callable[[], int],
         after: Callable[[float, Callable[[float], None]], object],
         round_trip_s: Callable[[NodeId], float] = lambda node: 0.0,
+        refusal: Callable[[NodeId], CommandError | None] = lambda node: None,
     ) -> None:
         self._send = send
         self._next_id = next_id
         self._after = after
         self._round_trip_s = round_trip_s
+        self._refusal = refusal
         self._open: dict[int, _PendingRequest] = {}
 
     def ask(
@@ -194,8 +197,12 @@ class Requests:
         self._after(pause_s, lambda at: self._retry(pending, at))
 
     def _retry(self, pending: _PendingRequest, now: float) -> None:
-        """Resend a request that has no response yet, or fail it if it has timed out."""
+        """Resend a request that has no response yet, or fail it if it has timed out or its node is refused."""
         if pending.request.id not in self._open:
+            return
+        if (refusal := self._refusal(pending.node)) is not None:
+            del self._open[pending.request.id]
+            pending.failed(refusal)
             return
         if pending.streaming:
             if pending.room is not None:

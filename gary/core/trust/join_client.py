@@ -43,7 +43,7 @@ async def enter(here: TrustNode, token: Token, addresses: Sequence[str]) -> str:
             return address
     # A node that does not trust the invitation aborts the TLS handshake, which also counts as a refusal.
     if NOT_TRUSTED in (reasons := "; ".join(failures)):
-        raise TaskFailed(f"{reasons}; Gary 0.16 also refuses if a clock is wrong by days: compare 'date' on both hosts")
+        raise TaskFailed(reasons)
     hint = "check that the agent on that node is running, then retry with the same invitation"
     raise CommandError(ErrorCode.UNAVAILABLE, f"cannot reach the node that issued the invitation: {reasons}", hint)
 

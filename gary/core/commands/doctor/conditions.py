@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from gary.core.commands.doctor.findings import Finding, Severity
-from gary.problem_codes import kind_of
+from gary.problem_codes import ProblemCode, kind_of
 
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts
@@ -14,10 +14,11 @@ if TYPE_CHECKING:
 
 def conditions(facts: HostFacts) -> Iterable[Finding]:
     """Report each live host whose engine, storage or network does not work."""
-    for row in facts.host_problems or ():
+    faults = [row for row in facts.host_problems or () if row["code"] != ProblemCode.NODE_TOO_OLD]  # See ``versions``.
+    for row in faults:
         why = row.get("error") or "replicas leave this host if they can run on a better one"
         yield Finding("conditions", Severity.PROBLEM, _with_host(row), why, row["fix"])
-    if facts.host_problems == ():
+    if facts.host_problems is not None and not faults:
         yield Finding("conditions", Severity.OK, "no host reports a fault of its engine, storage or network")
 
 

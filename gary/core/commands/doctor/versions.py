@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
+from gary.versions import UPGRADE_THAT_NODE, is_too_old, too_old
 
 _UPGRADE_OLDER = "upgrade the older nodes one at a time; 'gary upgrade' lists them"
 
@@ -18,6 +19,13 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
         why = "nodes with different protocol versions cannot communicate"
         yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
+        return
+    refused = [peer for peer in facts.peers if is_too_old(peer.version)]
+    for peer in refused:
+        severity = Severity.PROBLEM if peer.away_s is None else Severity.WARNING
+        why = "while that node is up, its applications keep running, but cannot be changed and may not fail over"
+        yield Finding("versions", severity, too_old(peer.name, peer.version), why, UPGRADE_THAT_NODE)
+    if refused:
         return
     alive = [peer for peer in facts.peers if peer.away_s is None]
     others = [peer for peer in alive if peer.protocol != facts.protocol]

@@ -41,6 +41,7 @@ from gary.promotion_hints import promotion_hint
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
 from gary.spec import Service
+from gary.versions import UPGRADE_THAT_NODE, too_old
 
 Naming = Callable[[NodeId], str]
 _CHECK_HOST = "check the host, its network and its agent"
@@ -74,6 +75,10 @@ class Problem:
 
 def of_fault(node: NodeId, fault: HostFault) -> Problem:
     return Problem(node, fault.name.lower(), fault.cause, fault.fix)
+
+
+def of_version(node: NodeId, version: str) -> Problem:
+    return Problem(node, ProblemCode.NODE_TOO_OLD, too_old("the node", version), UPGRADE_THAT_NODE)
 
 
 def of_paths(node: NodeId, view: ClusterView, names: Naming, is_needed: Callable[[NodeId], bool]) -> Iterator[Problem]:
@@ -124,6 +129,7 @@ def problems(
         return list(_of_networks(state, view, ()))  # The applications that use it have the other problems.
     assignments = current_assignments(state, view).values()
     found = (
+        *(of_version(node, version) for node, version in view.refused_members.items()),
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
         *(each for node in sorted(view.overloads) if state.runs_on(node) for each in of_overloads(node, view, names)),
         *_of_ports(state, view, paths),

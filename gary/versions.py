@@ -1,0 +1,26 @@
+"""Compare versions of Gary, and say why a node's version is too old to work with this one."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from gary import __version__
+
+OLDEST_PEER: Final = "0.17"
+"""The previous release. Nodes with an older one are refused; see ``gary.core.messaging.old_peers``."""
+UPGRADE_GUIDE: Final = "see docs/operating/upgrading.md"
+UPGRADE_THAT_NODE: Final = f"upgrade Gary on that node; {UPGRADE_GUIDE}"
+
+
+def version_numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))
+
+
+def is_too_old(version: str) -> bool:
+    """Whether ``version`` is older than ``OLDEST_PEER``. One without numbers is not."""
+    return () < version_numbers(version) < version_numbers(OLDEST_PEER)
+
+
+def too_old(name: str, version: str) -> str:
+    return f"{name} runs Gary {version}, but Gary {__version__} works only with {OLDEST_PEER} or later"
