@@ -13,11 +13,19 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from simulations.releases.archive import read
 from tests.archives import extract_all
 
 REPOSITORY = Path(__file__).parents[2]
 INSTALLED = REPOSITORY / "build" / "releases"
+COMMITS = {
+    "0.1.0": "2cad500a2c32043d03ba818b9d35948c9a52beaa",
+    "0.2.0": "66dde0ae36ae94a706fc744c92308d8b2bdf7650",
+    "0.14.0": "a2ee67ee7d2855229dd811d81a78f33023f42123",
+    "0.15.0": "01ca8f003bf906bfa103fa7d430e30d6376457f9",
+    "0.16.0": "150fa64b09a9d11cc8863eb1e6db27be43842549",
+    "0.17.0": "91494b70803e9a781738699570e0382ae24b05f5",
+}
+PREVIOUS = list(COMMITS)[-1]
 INSTALL_TIMEOUT_S = 600.0
 PYTHONS = (sys.executable, "python3.12", "python3.11", "/usr/bin/python3.12", "/usr/bin/python3.11")
 """Candidate interpreters for past releases: 0.1 and 0.2 run only on Python 3.11 and 3.12."""
@@ -45,7 +53,7 @@ PRESENT = Release(REPOSITORY, Path(sys.executable))
 
 def released(version: str) -> Release:
     """Return the released ``version``; see ``installed``."""
-    return installed(read(version)[0])
+    return installed(COMMITS[version])
 
 
 def installed(commit: str) -> Release:
