@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.formats import PINS
+from gary.formats import READS
 from tests.gary.agent_double import CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, gary
 
@@ -23,7 +23,7 @@ def file(commands: PreparedCommands, tmp_path: Path, monkeypatch: pytest.MonkeyP
     """A Compose file whose ``db`` has a moved tag, on a machine without Docker."""
     monkeypatch.setenv("PATH", str(tmp_path))
     commands.answers = {
-        "version": {"cluster": CLUSTER.hex(), "settled": PINS},
+        "version": {"cluster": CLUSTER.hex(), "settled": READS},
         "resolve": [{"services": {}, "moved_tags": [MOVED], "kept": True}],
         "deploy": DEPLOYED,
     }
