@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
@@ -11,8 +10,10 @@ from typing import Final
 
 from gary import __version__
 from gary.cli.setup.facts import HostFacts
+from gary.core.commands.node_names import listed
 from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
+from gary.versions import OLDEST_PEER, UPGRADE_GUIDE, is_too_old, version_numbers
 
 _OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}
 _BY_HAND: Final = "see docs/operating/installing.md"
@@ -46,6 +47,11 @@ class HostPlan:
     def installs_docker(self) -> bool:
         """A node that has been running without Docker stays that way."""
         return self.installs and self.host.lacks_docker and not self.becomes_voter
+
+    @property
+    def upgrades_while_stopped(self) -> bool:
+        """Agents that are too old for a rolling upgrade, and that the user has stopped, start again together."""
+        return self.upgrades and self.host.agent is None and is_too_old(self.host.version)
 
     def steps(self) -> Iterator[str]:
         host = self.host
@@ -108,7 +114,28 @@ def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
         hint = "also list the hosts that run the applications, or name their context with --context NAME"
         raise CommandError(ErrorCode.REFUSED, "cannot set up a voter without a cluster", hint)
     founder = founder_of(hosts)
-    return {host.name: _plan(host, founder, wishes) for host in hosts if host.is_chosen}
+    plans = {host.name: _plan(host, founder, wishes) for host in hosts if host.is_chosen}
+    check_versions(plans, {host.name: host.version for host in hosts})
+    return plans
+
+
+def check_versions(plans: Mapping[str, HostPlan], versions: Mapping[str, str]) -> None:
+    """Raise ``CommandError`` if an agent of this version would run beside one that it refuses.
+
+    ``versions``: those of the cluster's nodes by name, also of nodes that are down or were not listed. A single node
+    that is too old can be upgraded, because it goes first.
+    """
+    old = sorted(name for name, version in versions.items() if is_too_old(version))
+    upgraded = [plans[name] for name in old if name in plans and plans[name].upgrades]
+    if len(upgraded) == len(old) and (len(old) == 1 or all(each.upgrades_while_stopped for each in upgraded)):
+        return
+    nodes = listed([f"{name} has {versions[name]}" for name in old])
+    message = f"cannot set up Gary {__version__}: it works only with {OLDEST_PEER} or later, but {nodes}"
+    hint = (
+        f"upgrade to {OLDEST_PEER} first, which needs no downtime; or stop all agents at the same time, and run "
+        f"'gary setup --upgrade' for all hosts; {UPGRADE_GUIDE}"
+    )
+    raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:
@@ -154,7 +181,3 @@ def leavers(hosts: Sequence[HostFacts]) -> list[str]:
     agents = {host.name: host.agent for host in hosts if host.agent is not None}
     nodes = {agent.node for agent in agents.values()}
     return [name for name, agent in agents.items() if agent.peers - agent.dead_peers - nodes]
-
-
-def version_numbers(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))

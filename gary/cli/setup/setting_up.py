@@ -22,7 +22,7 @@ from gary.cli.setup.health import lasting_findings, lasting_problems, problems_o
 from gary.cli.setup.lost_cluster import replacement_notes, replaces_cluster
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
-from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
+from gary.cli.setup.plan import HostPlan, Wishes, check_versions, founder_of, involved, plan
 from gary.cli.setup.policy import describe, policies, refusals, settings_of
 from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
@@ -36,6 +36,7 @@ from gary.core.host.host_policy import Policy
 from gary.errors import CommandError, ErrorCode
 from gary.host_and_port import join_address
 from gary.shell_commands import shell_command
+from gary.versions import is_too_old
 
 _UPLOAD: Final = "/var/cache/gary-setup/upload"
 
@@ -61,6 +62,7 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
             else []
         ),
         *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
+        *(["It upgrades the stopped agents first, and starts them together."] if setup.stopped else []),
         *staying_notes(staying),
         *(
             f"{name} still stores the applications' documents and secrets, so protect it like the other hosts."
@@ -101,7 +103,10 @@ class _Setup:
         self._wishes = wishes
         self.chosen = [host for host in hosts if host.is_chosen]
         self._plans = self._plan()
-        self.upgraded = [host for host in self.chosen if self._plans[host.name].upgrades]
+        self._check_versions()
+        self.stopped = [host for host in self.chosen if self._plans[host.name].upgrades_while_stopped]
+        rolling = (host for host in self.chosen if self._plans[host.name].upgrades and host not in self.stopped)
+        self.upgraded = sorted(rolling, key=lambda host: not is_too_old(host.facts.version))
         facts = [host.facts for host in hosts]
         targets = destinations(founder := founder_of(facts))
         found = on_each(hosts, lambda host: split_facts(host.shell.run("look_up_routes", *targets)))
@@ -115,6 +120,13 @@ class _Setup:
         self.replaced = {h.name: dead for h in self.chosen if (dead := predecessors(h.facts, facts))}
         self._policies = policies([host for host in facts if host.name not in wishes.voters], wishes.policy)
         self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
+
+    def _check_versions(self) -> None:
+        """The plan knows only the hosts that were listed. A running agent knows the others too."""
+        versions = {host.name: host.facts.version for host in self._hosts}
+        if member := next((host for host in self._hosts if host.facts.agent and host.facts.agent.peers), None):
+            others = {row["name"]: row["version"] for row in member.shell.gary("upgrade")["nodes"]}
+            check_versions(self._plans, others | versions)
 
     def _changed_settings(self, host: HostFacts) -> str:
         values: dict[str, bool | str | Sequence[str]] = {**settings_of(self._policies.get(host.name, Policy()))}
@@ -171,10 +183,10 @@ class _Setup:
         ]
 
     def install(self, steps: Steps) -> None:
-        """Test the ports, and start an agent on every host that is not to be upgraded."""
+        """Test the ports, and start an agent on every host that is not to be upgraded while it runs."""
 
         def install_python(host: Host) -> None:
-            if host in self.upgraded or self._plans[host.name].installs:
+            if self._plans[host.name].upgrades or self._plans[host.name].installs:
                 with steps.step(host.name, "installing Python"):
                     python = host.facts.python
                     host.shell.run("install_python", python if self._wishes.package else f"{python}-venv")
@@ -183,9 +195,9 @@ class _Setup:
             if self._plans[host.name].installs_docker:
                 with steps.step(host.name, "installing Docker"):
                     host.shell.run("install_docker")
-            if host in self.upgraded or self._plans[host.name].installs:
+            if self._plans[host.name].upgrades or self._plans[host.name].installs:
                 self._provide_package(host, steps)
-            if self._plans[host.name].installs:
+            if host in self.stopped or self._plans[host.name].installs:
                 with steps.step(host.name, f"installing Gary {__version__}"):
                     host.shell.run("keep_the_agent_stopped")
                     host.shell.run("install_the_package", __version__)

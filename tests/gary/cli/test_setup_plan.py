@@ -13,7 +13,7 @@ from gary import __version__
 from gary.cli.setup.facts import Agent, DeadNode, HostFacts, Port, parse_facts
 from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
-from gary.cli.setup.plan import Wishes, involved, leavers, plan
+from gary.cli.setup.plan import Wishes, check_versions, involved, leavers, plan
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.uninstalling import replicated_data_notes
 from gary.errors import CommandError
@@ -105,6 +105,42 @@ def test_a_host_that_cannot_be_set_up_is_refused_with_the_reason(host, reason):
 def test_a_supported_system_gets_a_supported_python(system, python):
     host = HostFacts("a", system=system)
     assert (steps(host)["a"][0], host.python) == ("install Docker", python)
+
+
+def upgrading(*hosts, unlisted=None):
+    """Return the hosts that are upgraded while they are stopped. ``unlisted``: the versions of other nodes."""
+    plans = plan(hosts, Wishes(may_upgrade=True))
+    check_versions(plans, {host.name: host.version for host in hosts} | (unlisted or {}))
+    return [name for name, planned in plans.items() if planned.upgrades_while_stopped]
+
+
+def member(name, version, **more):
+    return running(name, peers="x", version=version, **more)
+
+
+def stopped(name, version):
+    return HostFacts(name, version=version, has_state=True)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "unlisted"),
+    [
+        ([member("a", "0.16.0"), member("b", "0.16.0")], {}),
+        ([member("a", "0.16.0"), stopped("b", "0.16.0")], {}),
+        ([member("a", "0.16.0", is_chosen=False), HostFacts("new")], {}),
+        ([member("b", "0.17.0")], {"a": "0.16.0"}),
+        ([stopped("b", "0.2.0")], {"a": "0.16.0"}),
+    ],
+)
+def test_no_host_is_set_up_beside_a_node_that_it_would_refuse(hosts, unlisted):
+    with pytest.raises(CommandError, match=r"only with 0\.17 or later, but a has 0\.16\.0") as refused:
+        upgrading(*hosts, unlisted=unlisted)
+    assert "upgrade to 0.17 first" in refused.value.hint
+
+
+def test_old_agents_are_upgraded_if_all_are_stopped_or_only_one_is_left():
+    assert upgrading(stopped("a", "0.16.0"), stopped("b", "0.2.0"), stopped("c", __version__)) == ["a", "b"]
+    assert upgrading(member("a", "0.17.0"), member("b", "0.16.0"), unlisted={"c": "0.17.0", "down": ""}) == []
 
 
 def test_hosts_leave_only_if_their_cluster_has_other_live_nodes():
