@@ -1,8 +1,7 @@
 """A bounded queue of the replies that one API client has not read yet.
 
-Container logs, from this node and from others, pause while the queue is full, so no lines are lost. Events, and logs
-from nodes that run Gary 0.1, cannot be paused. If they overflow the queue, the oldest items are dropped and the client
-receives the number of dropped items.
+Container logs, from this node and from others, pause while the queue is full, so no lines are lost. Events cannot be
+paused. If they overflow the queue, the oldest items are dropped and the client receives the number of dropped items.
 """
 
 from __future__ import annotations

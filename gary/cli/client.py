@@ -159,12 +159,7 @@ class Client:
 
 def brief_status(agent: Client, app: str) -> Answer:
     """Return a deployment's status without most of its unassigned replicas, of which there may be thousands."""
-    try:
-        return agent.call(ops.STATUS, app=app, brief=True)
-    except CommandError as error:
-        if error.code is not ErrorCode.BAD_REQUEST:
-            raise
-    return agent.call(ops.STATUS, app=app)  # Agents of Gary 0.1 do not support ``brief``.
+    return agent.call(ops.STATUS, app=app, brief=True)
 
 
 def _check_utf8(value: object, place: str = "") -> None:

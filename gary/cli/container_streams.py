@@ -12,7 +12,7 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.options import split_source
 from gary.errors import CommandError, ErrorCode
 from gary.identity import normalized_name
-from gary.transfer.base import StreamKind, check_has_streams
+from gary.transfer.base import StreamKind
 from gary.transfer.containers.client import Target
 from gary.transfer.errors import TransferFailed
 
@@ -32,7 +32,6 @@ def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileg
     except (BadInput, CommandError) as error:
         if isinstance(error, CommandError) and error.code is not ErrorCode.NOT_FOUND:
             raise
-        check_has_streams(str(agent.call(ops.VERSION).get("version")), "the agent")
         apps = applications_with_service(agent, normalized_name(first)) if index is None else []
         if len(apps) != 1:
             raise

@@ -61,16 +61,7 @@ def previous(
     ``warn`` is called for each node whose logs are unavailable. Raises ``CommandError`` if there is no failed
     container, unless a filter by time may have left one out.
     """
-    try:
-        answer = list(items)
-    except CommandError as error:
-        if error.code is not ErrorCode.BAD_REQUEST:
-            raise
-        hint = (
-            "--previous needs Gary 0.14.0 or later on this node and the application's nodes; 'gary upgrade' lists "
-            "the versions"
-        )
-        raise CommandError(error.code, f"cannot get the logs of failed containers: {error.message}", hint) from error
+    answer = list(items)
     for item in answer:
         if "unavailable" in item:
             warn(

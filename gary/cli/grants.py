@@ -87,7 +87,7 @@ def grants_of(agent: Client, key: str) -> list[Answer]:
 def _all_rows(agent: Client, app: str | None) -> list[Answer]:
     """Return the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
     with progress_message("reading the grants"):
-        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST), None, "nodes")))
+        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST), None)))
         if app:
             return rows + _rows_of(agent, app)
         listing = agent.call(ops.PS)
@@ -119,11 +119,8 @@ def _if_available(scope: str, read: Callable[[], list[Answer]]) -> Iterator[Answ
 
 
 def _rows_of(agent: Client, app: str) -> list[Answer]:
-    return _rows(brief_status(agent, app), app, "admin")
+    return _rows(brief_status(agent, app), app)
 
 
-def _rows(answer: Answer, application: str | None, only_role: str) -> list[Answer]:
-    """A node of Gary 0.14 lists only keys, which all have ``only_role``."""
-    plain = {"role": only_role, "expires_at": None, "expired": False, "granted_on": None}
-    grants = answer.get("grants") or [{"key": key, **plain} for key in answer.get("operators", ())]
-    return [{"application": application, **grant} for grant in grants]
+def _rows(answer: Answer, application: str | None) -> list[Answer]:
+    return [{"application": application, **grant} for grant in answer["grants"]]

@@ -18,7 +18,6 @@ from gary.cli.terminal import print_stderr, print_stdout, print_warnings, progre
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.identity import service_of
 from gary.shell_commands import shell_command
-from gary.transfer.base import check_has_streams
 from gary.transfer.containers.client import Target
 
 if TYPE_CHECKING:
@@ -85,9 +84,6 @@ def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
 def run_detached(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection) -> None:
     """Start the container, leave it running, and print its name."""
     app, (status, created) = arguments["app"], _create_any(agent, {**arguments, "detach": True}, choice)
-    if not created.get("detached"):
-        message = f"cannot detach the container: Gary is too old on {created.get('node_name')}"
-        raise CommandError(ErrorCode.REFUSED, message, "nothing has run; upgrade that node, or omit --detach")
     _start(agent, app, status, created)
     name = f"{app}/{service_of(created['slot'])}"
     print_stderr(f"started on {created.get('node_name')}; to see its output: {shell_command('gary logs {} -f', name)}")
@@ -109,7 +105,6 @@ def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
         if error.code is not ErrorCode.NOT_FOUND:
             raise
         missing = error
-    check_has_streams(str(agent.call(ops.VERSION).get("version")), "the agent")
     agent.call(ops.HISTORY, app=arguments["app"])  # Raises if it is the application that is missing.
     return _create(agent, {**arguments, **_upload_service(agent, choice, missing)})
 

@@ -101,10 +101,6 @@ def _parse(operator: str, app: str, terms: Terms) -> _Change:
 
 def _shared_parts(agent: Client, status: Answer, change: _Change) -> list[Shared]:
     """Return the secrets and networks of the application that has this ``status``."""
-    if "external_secrets" not in status:
-        message = f"cannot list the secrets of {status['name']!r}: its nodes run a Gary version older than 0.14.0"
-        hint = "upgrade them, or run the command without --with-shared for the application and each secret and network"
-        raise CommandError(ErrorCode.REFUSED, f"{message}; nothing was changed", hint)
     kinds = _kinds(status)
     rows = agent.call(ops.PS)["deployments"] if kinds or change.terms.revoke else []
     if change.terms.revoke:

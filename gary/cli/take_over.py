@@ -116,9 +116,6 @@ def plan_take_over(agent: Client, spec: Spec, request: Mapping[str, object]) -> 
 
 def _planned(agent: Client, spec: Spec, request: Mapping[str, object]) -> Answer | None:
     answer = agent.call(ops.DEPLOY, **{**request, "spec": to_json(spec), "dry_run": True})
-    if "take_over" not in answer:  # An older node ignores the argument in a signed command.
-        message = f"cannot take over {spec.name}: Gary is too old on the node that has answered; nothing was changed"
-        raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on all nodes, and try again")
     plan: Answer | None = answer["take_over"]
     return plan
 

@@ -100,8 +100,7 @@ def cluster_facts(call: Call, listing: Answer | None = None) -> ClusterFacts:
         try:
             return call(ops.PLACEMENT, app=name)
         except CommandError as error:
-            is_older = error.code in (ErrorCode.BAD_REQUEST, ErrorCode.NOT_FOUND)
-            why = "it was removed, or its nodes need Gary 0.14.0" if is_older else error.message
+            why = "it was removed" if error.code is ErrorCode.NOT_FOUND else error.message
             return f"{name} is left out: {why}"
 
     listing = listing or call(ops.PS)

@@ -345,8 +345,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "cpus": Supported("Same as `deploy.resources.limits.cpus`. If both are set, they must agree."),
         "mem_limit": Supported("Same as `deploy.resources.limits.memory`. If both are set, they must agree."),
         "shm_size": Supported(
-            "The size of `/dev/shm`, such as `128m`. Default: the engine's default, which is 64m for Docker. All "
-            "nodes of the application must run Gary 0.2 or later."
+            "The size of `/dev/shm`, such as `128m`. Default: the engine's default, which is 64m for Docker."
         ),
         "mem_reservation": Supported(
             "Same as `deploy.resources.reservations.memory`. If both are set, they must agree."

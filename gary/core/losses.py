@@ -30,7 +30,6 @@ REMOVAL_S = 60.0
 INFORMED_AT_ONCE = 16
 SHARED_IDS_MAX = 1024
 SHARE_ATTEMPTS = 3
-"""A node older than 0.17 refuses the request."""
 SHARE_TIMEOUT_S = 5.0
 
 

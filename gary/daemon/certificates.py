@@ -44,7 +44,7 @@ from gossip.transport import server_names
 
 VALID_FROM = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 VALID_UNTIL = datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC)
-"""Only the ledger ends trust. These dates suit every clock of a peer that checks them, as Gary 0.16 does."""
+"""Only the ledger ends trust."""
 
 
 def main() -> int:

@@ -112,8 +112,6 @@ from gossip import (
 
 LOG_PIECE_BYTES = 4096
 """The maximum number of bytes of container output that are passed to the agent at a time."""
-LOG_FRAME_S = 0.0002
-"""The delay per log frame sent to another node. Gary 0.1 does not acknowledge frames, and a full queue drops them."""
 TRIM_INTERVAL_S = 10.0
 """The interval at which memory is returned. The checks of the host share this wake-up."""
 _URGENT_REQUESTS = (ApplyNetwork, ChangeFences, FreezeContainer)
@@ -658,7 +656,7 @@ class Daemon:
         while self._agent.is_log_held(stream):
             self._reader_progressed.clear()
             await self._reader_progressed.wait()
-        await asyncio.sleep(LOG_FRAME_S * sum(isinstance(effect, Send) for effect in effects))
+        await asyncio.sleep(0)
 
     # Checking the host
 

@@ -69,8 +69,7 @@ table ip direct {{
     }}
 }}
 """
-"""The table ``direct`` exempts traffic to a container's own address from source NAT. It is separate so that it stays
-after a downgrade, as the detour does: Gary 0.15 rewrites only the table ``gary``, and masquerades all local traffic."""
+"""The table ``direct`` exempts traffic to a container's own address from source NAT."""
 
 
 def ruleset(wanted: Wanted) -> str:

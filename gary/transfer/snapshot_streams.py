@@ -4,7 +4,7 @@ The server sends ``data`` messages, a ``wait`` message in each second without da
 succeeded. The functions raise ``TransferFailed``, ``DataError`` or ``OSError``.
 
 A client that has a part of the stream names its size and checksum. The server answers ``resumes``, makes the stream
-again and leaves that part out. A server before Gary 0.16 sends everything, and the client leaves the part out.
+again and leaves that part out.
 
 If the client's request has ``reuses``, the ``end`` of a small stream has it too, and the server awaits another ticket.
 """
@@ -125,8 +125,7 @@ class _Receiver:
         with ExitStack() as stack, suppress(BrokenPipeError):  # The program's status has the reason.
             connection = stack.enter_context(closing(begin(source, request.key, SILENCE_S_MAX, **features)))
             response = _Response(connection)
-            chunks = response.chunks(count)
-            for chunk in chunks if "resumes" in response.message else after(self.received, chunks):
+            for chunk in response.chunks(count):
                 rest = memoryview(chunk)
                 while rest:
                     rest = rest[os.write(stream.fileno(), rest) :]

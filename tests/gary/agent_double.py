@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
+from typing import Any
 
 from gary.api.connections import Limits
 from gary.api.server import Answer, Api, Arguments
@@ -15,10 +16,11 @@ from gary.config import ControlSocket
 from gary.errors import CommandError, ErrorCode
 
 CLUSTER = b"c" * 16
-FIRST_QUESTIONS: dict[str, Answer | CommandError] = {
+FIRST_QUESTIONS: dict[str, Any] = {
     "version": {"cluster": CLUSTER.hex()},
     "holders": {"here": True, "holders": []},
-    "placement": CommandError(ErrorCode.BAD_REQUEST, "unknown operation"),
+    "resolve": [{"services": {}}],
+    "placement": CommandError(ErrorCode.UNAVAILABLE, "no member has answered"),
 }
 """Default responses to the requests that the CLI sends around a command about a deployment."""
 EMPTY_CLUSTER: dict[str, object] = {"ps": {"deployments": []}, "nodes": {"nodes": []}}
@@ -60,7 +62,7 @@ class PreparedCommands:
 
     async def stream(self, op: str, args: Arguments) -> AsyncGenerator[Answer, None]:
         self.asked.append((op, args))
-        items = self.answers.get(op, [])
+        items = self.answers.get(op, FIRST_QUESTIONS.get(op, []))
         assert isinstance(items, Sequence)
         try:
             for item in items:

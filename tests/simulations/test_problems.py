@@ -313,11 +313,6 @@ def test_a_code_of_a_later_version_is_as_serious_as_the_list_that_has_it() -> No
     ]
 
 
-def test_the_late_copies_of_an_older_agent_are_still_shown() -> None:
-    summary = {"name": "shop", "problems": [], "replication": {"late_copies": 2}}
-    assert other_lines(summary) == ["shop has 2 late copies; see: gary status shop"]
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("target", "fault", "expected"),

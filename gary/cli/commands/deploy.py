@@ -137,16 +137,7 @@ def deploy(
             help="Create volumes and directories even if another host has that data, or is down and may have it.",
         ),
     ] = False,
-    no_way_back: Annotated[
-        bool,
-        typer.Option(
-            "--no-way-back",
-            help=(
-                "Use features of the new Gary version before 'gary upgrade --finish'. The nodes that run this "
-                "application can then no longer be downgraded."
-            ),
-        ),
-    ] = False,
+    no_way_back: Annotated[bool, typer.Option("--no-way-back", hidden=True)] = False,  # Only Gary 0.17 needs it.
     yes: Yes = False,
     as_json: AsJson = False,
     verbose: Verbose = False,
@@ -187,10 +178,9 @@ def deploy(
     check_none_is_deployed(found, client(context))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
-    body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
-    # These are sent only if set, because older agents reject them.
-    switches = {"no_way_back": no_way_back, "take_over": take_over, "new_data": new_data}
-    body |= {field: True for field, is_set in switches.items() if is_set}
+    body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "no_way_back": no_way_back}
+    body |= {"take_over": take_over}
+    body |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
     body |= {"use_data": use_data} if use_data else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     warned: list[str] = []

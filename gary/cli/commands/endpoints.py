@@ -62,13 +62,9 @@ def endpoints(
 def _print_targets(answer: Answer, ports: list[int], network: str) -> None:
     from gary.cli.prometheus_targets import target_groups
 
-    if "replicas" not in answer:
-        raise CommandError(
-            ErrorCode.REFUSED, "--format prometheus needs Gary 0.14.0 on the application's nodes", "upgrade them"
-        )
     if silent := answer["unreported"]:  # A shorter list would make Prometheus forget these replicas without an alert.
         message = f"cannot list all replicas: no list from {', '.join(silent)}"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, "try again; each node needs Gary 0.14.0")
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "try again")
     groups = target_groups(answer["name"], answer["replicas"], ports, network)
     if answer["replicas"] and not groups:
         cause = f"is in the network {network!r} with a TCP port" if network else "declares a TCP port"

@@ -75,24 +75,13 @@ def logs(
             hint="remove --follow or --previous",
         )
     window = _window(since, until)
-    # Agents before 0.14 reject the arguments for times, so they are sent only if they are used.
-    options = {"tail": tail, **window, **({"timestamps": True} if timestamps else {})}
+    options = {"tail": tail, "timestamps": timestamps, **window}
     printer, name = _Printer(has_timestamps=timestamps, as_json=as_json), application(agent, source)
-    try:
-        if previous:
-            left_out = _print_previous(
-                _log_items(agent, name, previous=True, **options), name, printer, is_filtered=bool(window)
-            )
-        else:
-            left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
-    except CommandError as error:
-        if error.code is not ErrorCode.BAD_REQUEST or not (window or timestamps):
-            raise
-        hint = (
-            "--since, --until and --timestamps need Gary 0.14.0 or later on this node and the application's nodes; "
-            "'gary upgrade' lists the versions"
-        )
-        raise CommandError(error.code, error.message, hint) from error
+    if previous:
+        items = _log_items(agent, name, previous=True, **options)
+        left_out = _print_previous(items, name, printer, is_filtered=bool(window))
+    else:
+        left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
     if window and left_out:
         message = f"the logs of {listed(left_out)} are missing"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "to see all lines, omit --since and --until")
@@ -126,8 +115,7 @@ class _Printer:
         slot = str(item.get("slot", ""))
         if self._has_timestamps and "timestamp" not in item and slot not in self._undated:
             self._undated.add(slot)
-            why = f"its runtime does not record them, or {item.get('node_name')} runs a Gary older than 0.14.0"
-            print_stderr(f"warning: lines of {slot} have no timestamps: {why}")
+            print_stderr(f"warning: lines of {slot} have no timestamps: its runtime does not record them")
         if self.as_json:
             print_json(item)
             return

@@ -41,7 +41,6 @@ def release(
     app, name = split_slot(slot)
     if not (yes or as_json):
         confirm(_question(f"{app}/{name}", to))
-    # Agents of Gary 0.1 do not support ``to``.
     answer = client(context).call(ops.RELEASE, app=app, slot=name, **({"to": to} if to else {}))
     if as_json:
         print_json(answer)

@@ -57,10 +57,6 @@ def rotate(
 
 
 def _warn_about_what_remains(answer: Mapping[str, Any]) -> None:
-    if "outdated" not in answer:
-        print_stderr("this agent is too old to retire the old key: upgrade all nodes, then repeat this command")
-    elif outdated := answer["outdated"]:
-        print_stderr(f"these nodes obey the old key until you upgrade Gary on them: {', '.join(outdated)}")
     if operators := answer.get("operators"):
         print_stderr("these keys keep their access to the cluster:", *(f"  {key}" for key in operators))
         print_stderr("revoke any that you do not recognize with 'gary grant --cluster KEY --revoke'")

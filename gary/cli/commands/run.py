@@ -98,7 +98,7 @@ def run(
         "tty": stdio.is_terminal,
         "stdin": stdio.has_input,
     }
-    arguments |= {"new_data": True} if new_data else {}  # Older agents reject it.
+    arguments |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
     choice = ComposeSelection(files or (), env_file or (), (), app.lower(), service)
     if detach:
         run_detached(client(context), arguments, choice)

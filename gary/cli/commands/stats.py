@@ -17,7 +17,6 @@ from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, show
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
-from gary.operations import Operation
 from gary.shell_commands import shell_command
 
 APPLICATIONS_AT_ONCE = 32
@@ -67,7 +66,7 @@ def _of_source(agent: Client, source: str) -> Callable[[], Answer]:
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
 
     def measure() -> Answer:
-        answer = _call(agent, ops.STATS, app=app)
+        answer = agent.call(ops.STATS, app=app)
         replicas = [row for row in answer.get("replicas", ()) if service in (None, row.get("service"))]
         hosts = [row for row in answer.get("hosts", ()) if any(row.get("node") == one.get("node") for one in replicas)]
         application = {"name": app, "replicas": replicas, "unavailable": None}
@@ -80,7 +79,7 @@ def _of_cluster(agent: Client) -> Answer:
     listing = agent.call(ops.PS)
     names = [row["name"] for row in listing.get("deployments", ()) if is_application(row)]
     with ThreadPoolExecutor(1 + APPLICATIONS_AT_ONCE) as pool:
-        hosts = pool.submit(_call, agent, ops.HOST_STATS)
+        hosts = pool.submit(agent.call, ops.HOST_STATS)
         applications = list(pool.map(partial(_of_application, agent), names))
     hidden = {key: listing.get(key, []) for key in ("unanswered", "withheld")}
     return {"at": time.time(), "applications": applications, "hosts": hosts.result().get("hosts", []), **hidden}
@@ -88,19 +87,6 @@ def _of_cluster(agent: Client) -> Answer:
 
 def _of_application(agent: Client, name: str) -> Answer:
     try:
-        return {"name": name, "replicas": _call(agent, ops.STATS, app=name).get("replicas", []), "unavailable": None}
+        return {"name": name, "replicas": agent.call(ops.STATS, app=name).get("replicas", []), "unavailable": None}
     except CommandError as error:
         return {"name": name, "replicas": [], "unavailable": error.message}
-
-
-def _call(agent: Client, operation: Operation, **arguments: str) -> Answer:
-    try:
-        return agent.call(operation, **arguments)
-    except CommandError as error:
-        # An older member rejects the operation, and an older local agent lacks the route.
-        if error.code is not (ErrorCode.BAD_REQUEST if "app" in arguments else ErrorCode.NOT_FOUND):
-            raise
-        hint = (
-            "it needs Gary 0.14.0 or later on this node and the application's nodes; 'gary upgrade' lists the versions"
-        )
-        raise CommandError(error.code, f"cannot get the usage: {error.message}", hint) from error

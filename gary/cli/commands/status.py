@@ -10,7 +10,7 @@ from gary.cli.client import Answer, Client, brief_status
 from gary.cli.deploy_steps import published_lines, warn_about_networks
 from gary.cli.options import AsJson, OptionalApp, Verbose, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr, show
+from gary.cli.terminal import print_json, show
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -86,5 +86,3 @@ def status(
         return
     show(_page(agent, answer, is_verbose=verbose))
     warn_about_networks(answer)
-    if answer.get("upgrade_has_ended") is False:
-        print_stderr("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")

@@ -68,8 +68,7 @@ def start(
 ) -> None:
     """Start stopped services, and those that they depend on, with the replica counts that they had."""
     agent = client(context)
-    more = {"resume": True} if resume else {}  # Older agents reject the field.
-    _, _, answer = _change(agent, ops.START, targets, as_json, **more)
+    _, _, answer = _change(agent, ops.START, targets, as_json, resume=resume)
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")
 

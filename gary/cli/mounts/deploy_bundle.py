@@ -16,7 +16,6 @@ from gary.cli.mounts.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.compose import Application
-from gary.formats import FIRST, NEW_DIRECTORIES
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.caches import as_cache, leaves_anonymous_data
 from gary.spec.files import shown_path
@@ -50,12 +49,10 @@ class DeployBundle:
 
     def without_known_notes(self, answer: Answer) -> Answer:
         """Leave out the notes about the paths that only services with unchanged mounts use."""
-        if (changed := answer.get("with_new_mounts")) is None:  # Gary 0.16 does not send them.
-            return answer
         known = {
             note
             for path, names in self.users.items()
-            if set(names).isdisjoint(changed)
+            if set(names).isdisjoint(answer["with_new_mounts"])
             for note in self._notes_about(path)
         }
         return {**answer, "notes": [note for note in answer.get("notes", ()) if note not in known]}
@@ -71,24 +68,11 @@ def create_bundle(
 
     ``arguments`` are the deploy request's other fields, for dry runs. Raises ``BadInput`` and the errors of ``Client``.
     """
-    spec = _with_caches(with_values(application, artifacts), application.with_partition, agent)
+    spec = _with_caches(with_values(application, artifacts), application.with_partition)
     notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
-    if not _relative_mounts(spec) and not application.creatable_paths:
-        return DeployBundle(*artifacts.embed_small_files(spec), notes)
-    settled = agent.call(ops.VERSION).get("settled", FIRST)
-    if settled >= NEW_DIRECTORIES:
-        spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
-    elif application.creatable_paths:
-        notes[""].append(
-            "absolute bind mount paths must exist on the hosts: Gary does not create them until 'gary upgrade --finish'"
-        )
+    spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
     if not _relative_mounts(spec):
         return DeployBundle(*artifacts.embed_small_files(spec), notes)
-    if settled <= FIRST:
-        notes[""].append(
-            "relative bind mounts must exist on the hosts: Gary does not upload them until 'gary upgrade --finish'"
-        )
-        return DeployBundle(*artifacts.embed_small_files(with_host_paths(replace(application, spec=spec))), notes)
 
     def planned(draft: Spec) -> Answer:
         return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(draft), "dry_run": True})
@@ -106,11 +90,9 @@ def create_bundle(
     return DeployBundle(*artifacts.embed_small_files(spec), notes, users)
 
 
-def _with_caches(spec: Spec, with_partition: frozenset[str], agent: Client) -> Spec:
-    """Mark the services whose anonymous volumes are only a cache. The format of Gary 0.1 has no place for that."""
+def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
+    """Mark the services whose anonymous volumes are only a cache."""
     names = {service.name for service in spec.services if leaves_anonymous_data(service)} & with_partition
-    if not names or agent.call(ops.VERSION).get("settled", FIRST) <= FIRST:
-        return spec
     return replace(spec, services=tuple(as_cache(each) if each.name in names else each for each in spec.services))
 
 

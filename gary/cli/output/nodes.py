@@ -10,7 +10,6 @@ from rich.text import Text
 from gary.cli.client import Answer
 from gary.cli.output.cells import as_mapping, as_strings, cell, ratio, rows_of, short_id
 from gary.cli.output.problems import causes_with_fixes
-from gary.cli.output.sizes import format_size
 from gary.cli.output.styles import BAD, DIM, GOOD, node_label, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
@@ -22,28 +21,26 @@ _LEGEND = "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by de
 def nodes_table(answer: Answer) -> RenderableType:
     nodes = rows_of(answer, "nodes")
     labels = ["LABELS"] if any(as_mapping(node.get("labels")) for node in nodes) else []
-    conditions = ["CONDITIONS"] if any("conditions" in node for node in nodes) else []
     table = TextTable(
-        *("NAME", "STATUS", *conditions, "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
+        *("NAME", "STATUS", "CONDITIONS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
         prose=labels,
-        spare=("NODE", "RUNTIMES", *labels, *conditions, "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
+        spare=("NODE", "RUNTIMES", *labels, "CONDITIONS", "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
     )
     for node in nodes:
         table.add(
             node_label(node),
             _status(node),
-            *([_conditions(node)] if conditions else []),
+            _conditions(node),
             cell(node.get("address")),
             ratio(node.get("containers"), node.get("containers_max")),
-            ratio(node["cpus_reserved"], node.get("cpus")) if "cpus_reserved" in node else cell(node.get("cpus")),
+            ratio(node.get("cpus_reserved"), node.get("cpus")),
             _memory(node.get("memory_reserved_bytes"), node.get("memory_bytes")),
             ", ".join(as_strings(node.get("runtimes"))),
             *([_labels(node)] if labels else []),
             short_id(node.get("node")),
         )
-    legend = [Text(_LEGEND, DIM)] if any("cpus_reserved" in node for node in nodes) else []
     lines = [*(line for node in nodes for line in causes_with_fixes(node)), *_capability_lines(nodes)]
-    return Group(table, *legend, *([""] if lines else []), *map(Text, lines))
+    return Group(table, Text(_LEGEND, DIM), *([""] if lines else []), *map(Text, lines))
 
 
 def _is_described(node: Answer) -> bool:
@@ -79,9 +76,9 @@ def _labels(node: Answer) -> str:
 
 
 def _memory(reserved: object, total: object) -> str:
-    """Format memory such as ``0.25/7.75 GiB``. Gary 0.2 and earlier report only the total."""
+    """Format memory such as ``0.25/7.75 GiB``."""
     if not isinstance(reserved, int) or not isinstance(total, int):
-        return format_size(total)
+        return ""
     return "/".join(f"{round(size / _GIB, 2 if size < 10 * _GIB else 1):g}" for size in (reserved, total)) + " GiB"
 
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from gary.cli.client import Answer
-from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+from gary.cli.output.cells import as_strings, cell, rows_of
 from gary.problem_codes import DOMAIN_CODES, ProblemCode
-from gary.promotion_hints import promotion_hint
 from gary.shell_commands import shell_command
 
 _CAUSES_SHOWN = 3
@@ -60,27 +59,10 @@ def replica_warnings(answer: Answer) -> list[str]:
 
 def other_lines(summary: Answer) -> list[str]:
     """Return a line for each of the first such problems in a row of ``gary ps``."""
-    if "other_problems" not in summary:
-        return _lines_of_older_agent(summary)
     rows = rows_of(summary, "other_problems")
     lines = [_with_fix(row) for row in rows[:_CAUSES_SHOWN]]
     more = shell_command("for more problems, see: gary status {}", cell(summary.get("name")))
     return lines + [more] * (len(rows) > _CAUSES_SHOWN)
-
-
-def _lines_of_older_agent(summary: Answer) -> list[str]:
-    """Before 0.16, an agent sent only counts and names for replicated data."""
-    app, groups, lines = cell(summary.get("name")), as_mapping(summary.get("replication")), []
-    status = shell_command("gary status {}", app)
-    for slot in as_strings(groups.get("waiting")):
-        name = f"{app}/{slot}"
-        lines.append(f"{name} is not running; {promotion_hint(name, needs_force=True)}")
-    if late := groups.get("late_copies"):
-        lines.append(f"{app} has {cell(late)} late {'copy' if late == 1 else 'copies'}; see: {status}")
-    for key, trouble in (("damaged", "damaged on a host"), ("not_replicated", "not replicated")):
-        if slots := ", ".join(as_strings(groups.get(key))):
-            lines.append(f"the data of {slots} of {app} is {trouble}; see: {status}")
-    return lines
 
 
 def lost_hosts(listing: Answer) -> dict[str, list[str]]:

@@ -53,7 +53,7 @@ def ps_table(answer: Answer) -> RenderableType:
 
 
 def client_addresses(row: Answer) -> list[str]:
-    """Return the URLs of an application, or else its floating addresses or fixed ports. Gary 0.16 sends none."""
+    """Return the URLs of an application, or else its floating addresses or fixed ports."""
     ports = list(as_strings(row.get("ports")))
     return (
         [f"https://{cell(each.get('domain'))}" for each in rows_of(row, "domains")]

@@ -12,7 +12,7 @@ from gary.cli.output.cells import as_mapping, cell, in_slot_order, reason_cell, 
 from gary.cli.output.styles import DIM, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
-from gary.reasons import ReasonCode, code_of
+from gary.reasons import ReasonCode
 
 REASON_LENGTH_MAX = 36
 """A reason with more characters is printed once below the table instead of in the REASON column."""
@@ -108,8 +108,7 @@ def unlisted_counts(answer: Answer) -> dict[str, int]:
 
 
 def reason_code(slot: Answer) -> str:
-    """Return a replica's reason code. Agents before 0.14 send none, so it is then derived from ``reason``."""
-    return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
+    return str(slot.get("reason_code", ""))
 
 
 def _displayed(slot: Answer) -> Answer:

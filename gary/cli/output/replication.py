@@ -77,8 +77,8 @@ def _copy_state(copy: Answer) -> Text:
 
 
 def promotion_advice(app: str, group: Answer) -> PromotionHint:
-    """Return how to end a group's wait. An agent before 0.17 does not say whether that works without ``--force``."""
-    needs_force = bool(as_mapping(group.get("waiting")).get("needs_force", True))
+    """Return how to end a group's wait."""
+    needs_force = bool(as_mapping(group.get("waiting")).get("needs_force"))
     return promotion_hint(f"{app}/{cell(group.get('name'))}", needs_force=needs_force)
 
 

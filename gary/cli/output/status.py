@@ -142,16 +142,8 @@ def _service_labels(answer: Answer) -> list[str]:
 
 
 def _upgrade_waits(answer: Answer) -> list[str]:
-    """Return lines about deploys and nodes that are blocked until nodes with an older Gary version are upgraded."""
-    lines = [
-        f"the deploy from {cell(row.get('node_name'))} is waiting for an upgrade of "
-        f"{', '.join(as_strings(row.get('nodes')))} to a Gary version that supports "
-        f"{', '.join(as_strings(row.get('needs')))}"
-        for row in rows_of(answer, "waiting")
-    ]
-    if older := list(as_strings(answer.get("cannot_read"))):
-        lines.append(f"{', '.join(older)} cannot run this deployment until upgraded to a newer Gary version")
-    return lines
+    older = ", ".join(as_strings(answer.get("cannot_read")))
+    return [f"{older} cannot run this deployment until upgraded to a newer Gary version"] if older else []
 
 
 def _limits(grant: Answer) -> str:

@@ -226,10 +226,9 @@ class BackupRun:
 
     def _take(self, node: NodeId, response: Mapping[str, Any]) -> tuple[BackupPart, ...]:
         match response:
-            case {"parts": parts, "stopped": [*slots], "stopped_s": float(stopped_s)}:
+            case {"parts": parts, "stopped": [*slots], "stopped_s": float(stopped_s), "warnings": [*warnings]}:
                 self._stopped += [{"slot": str(slot), "seconds": round(stopped_s, 1)} for slot in slots]
-                if isinstance(warnings := response.get("warnings"), list):  # Gary 0.16 sends none.
-                    self._slot_warnings += map(str, warnings)
+                self._slot_warnings += map(str, warnings)
                 try:
                     saved = list_of(part_from_json)(parts, "parts")
                 except SpecError as error:

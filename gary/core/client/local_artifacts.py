@@ -7,13 +7,10 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from gary.errors import CommandError, ErrorCode
-from gary.formats import PINS, last_version_without
 from gary.identity import NodeId
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket
-
-_KEEPING_HINT = "keeping an image needs Gary 0.16 or later on the nodes; nothing was deployed"
 
 Upload = Callable[[NodeId, Ticket, Content], None]
 """Uploads the content to a node's transfer worker, and returns when it is complete. Raises ``CommandError``."""
@@ -64,36 +61,23 @@ class LocalArtifacts:
         """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""
         kept = {service: running and asdict(running) for service, running in self.kept.items()}
         return {
-            **({"kept": kept} if kept else {}),  # Older agents reject the field.
+            **({"kept": kept} if kept else {}),  # ``resolve_run`` rejects the field.
             "logins": {name: dict(login.fields) for name, login in self.logins.items()},
             "at_hand": {name: pin_to_json(pin) for name, pin in self.at_hand.items()},
             "built": sorted(self.built),
             "blobs": [content_out(blob) for blob in self.blobs],
         }
 
-    def check_no_upload_needed(self) -> None:
-        """Raise ``CommandError`` if the deploy needs an upload. Called when the cluster is too old for uploads."""
-        if self.built or self.blobs:
-            raise not_upgraded(self.built)
-
     def read_response(self, items: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
         """Show the progress in the response to ``resolve``, and return its last item. Raises ``CommandError``."""
         item: Mapping[str, Any] = {}
-        try:
-            for item in items:
-                if "progress" in item:
-                    self.progress(str(item["progress"]))
-        except CommandError as error:
-            if self.kept and error.code is ErrorCode.BAD_REQUEST and not error.hint:
-                raise CommandError(error.code, error.message, _KEEPING_HINT) from error
-            raise
+        for item in items:
+            if "progress" in item:
+                self.progress(str(item["progress"]))
         return item
 
     def check_images(self, resolved: Mapping[str, Any]) -> None:
         """Raise ``CommandError`` if the response to ``resolve`` replaces an image against the user's will."""
-        if self.kept and not resolved.get("kept"):
-            message = f"cannot keep the image of {', '.join(sorted(self.kept))}: Gary on a node is too old"
-            raise CommandError(ErrorCode.REFUSED, message, _KEEPING_HINT)
         if moved := [row for row in resolved.get("moved_tags", ()) if row["service"] in self.unconfirmed]:
             raise TagsMoved(moved)
 
@@ -155,8 +139,7 @@ def kept_in(value: object) -> KeptImages:
 def not_upgraded(built: Collection[str]) -> CommandError:
     """Return the error for a deploy that needs an upload while the cluster's upgrade is unfinished."""
     names = ", ".join(sorted(built)) or "files"
-    older = last_version_without(PINS)
-    message = f"cannot upload {names}: Gary {older} does not support uploads, and the cluster's upgrade is not finished"
+    message = f"cannot upload {names}: Gary 0.1 does not support uploads, and the cluster's upgrade is not finished"
     hint = (
         "upgrade all nodes, then run 'gary upgrade --finish' (this prevents downgrades); or push the image to a "
         "registry and remove 'build'"

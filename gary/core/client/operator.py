@@ -24,7 +24,7 @@ from gary import operations as ops
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.messaging.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
-from gary.formats import FIRST, PINS
+from gary.formats import FIRST
 from gary.identity import NodeId, pseudonym
 from gary.operations import CLUSTER_KEYS, Operation, Trait
 from gary.shell_commands import shell_command
@@ -60,7 +60,6 @@ class Holder:
     key: bytes
     boot_epoch: int
     name: str
-    reads: int = FIRST
 
 
 class _Unauthorized(CommandError):
@@ -108,10 +107,7 @@ class Operator:
         try:
             return bytes.fromhex(str(self._version.get("cluster")))
         except ValueError as error:
-            message = "the agent did not report its cluster id"
-            raise CommandError(
-                ErrorCode.INTERNAL, message, "check whether the agent runs an older Gary version than this CLI"
-            ) from error
+            raise CommandError(ErrorCode.INTERNAL, "the agent did not report its cluster id") from error
 
     def credential(self, name: str) -> str:
         """Return the credential that another user needs to grant this operator access to the deployment ``name``.
@@ -152,6 +148,9 @@ class Operator:
         ``command``.
         """
         name = _name_in(ops.DEPLOY, arguments)
+        if self._version.get("settled") == FIRST:  # Gary 0.17 would then drop the pins and the uploaded files.
+            message = f"cannot deploy {name}: the cluster's upgrade from Gary 0.1 is not finished"
+            raise CommandError(ErrorCode.REFUSED, message, "nothing was changed; run 'gary upgrade --finish'")
         with self._listing_missing_grants(name, arguments):
             return self._after_removal(lambda: self._deploy(name, arguments, cargo))
 
@@ -170,19 +169,14 @@ class Operator:
         spec = self._with_secrets(arguments["spec"])
         app = pseudonym(name, self.cluster)
         (found,) = self._ask(ops.HOLDERS, {"app": app})
-        resolved: Mapping[str, Any] = {}
-        if self._supports_pins(found):
-            resolved = cargo.read_response(
-                self._run_deploy_step(found, ops.RESOLVE, app, name, {**arguments, **cargo.arguments()})
-            )
-            spec = _pinned(spec, resolved)
-            cargo.check_images(resolved)
-            cargo.deliver(resolved)
-            same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
-            found = {**found, "holders": same} if same else found
-        else:
-            cargo.check_no_upload_needed()
-            cargo.check_images(resolved)
+        resolved = cargo.read_response(
+            self._run_deploy_step(found, ops.RESOLVE, app, name, {**arguments, **cargo.arguments()})
+        )
+        spec = _pinned(spec, resolved)
+        cargo.check_images(resolved)
+        cargo.deliver(resolved)
+        same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
+        found = {**found, "holders": same} if same else found
         is_dry_run, warnings = bool(arguments.get("dry_run")), list[str]()
         if "volumes" in resolved:
             from gary.core.client.image_volumes import with_image_volumes
@@ -271,10 +265,6 @@ class Operator:
             return error if isinstance(error, MissingAccess) else None
         return None
 
-    def _supports_pins(self, found: Mapping[str, Any]) -> bool:
-        """Whether the cluster supports pinned images: the upgrade from Gary 0.1 is finished on all candidate nodes."""
-        return _format(self._version.get("settled")) >= PINS and all(holder.reads >= PINS for holder in _holders(found))
-
     def _run_cluster_command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run a cluster-wide command on the local agent, or, if it redirects, as a signed command."""
         try:
@@ -312,13 +302,7 @@ class Operator:
                 raise
             found = error.details
         rest = {key: value for key, value in arguments.items() if key != "app"}
-        if operation is ops.LOGS and (rest.get("since") or rest.get("until") is not None):
-            # A separate operation, because an older node would ignore the arguments and send all lines.
-            yield from unpacked(self._send_to_any(found, ops.FILTERED_LOGS, app, name, {**rest, BATCHES: True}))
-        elif operation is ops.LOGS and rest.get("previous"):
-            # A separate operation, because an older node would ignore the argument and send the current logs.
-            yield from self._send_to_any(found, ops.PREVIOUS_LOGS, app, name, rest)
-        elif operation is ops.LOGS:
+        if operation is ops.LOGS:
             yield from unpacked(self._send_to_any(found, operation, app, name, {**rest, BATCHES: True}))
         else:
             yield from self._send_to_any(found, operation, app, name, rest)
@@ -408,8 +392,6 @@ class Operator:
 
         In the second case, the local agent sees neither the spec nor any registry credentials.
         """
-        if not self._supports_pins(found):
-            arguments = {**arguments, "spec": _for_first_format(arguments["spec"])}
         if found.get("here") is True or not found.get("holders"):
             yield from self._run_cluster_command(operation, {**arguments, "operator": self.credential(name)})
             return
@@ -679,25 +661,6 @@ def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str
     }
 
 
-def _for_first_format(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return ``spec`` without the fields that Gary 0.1 rejects. They only describe what it does by default."""
-
-    def without(service: object) -> object:
-        if not isinstance(service, Mapping):
-            return service
-        entries = (entry for entry in service.items() if entry != ("pull_policy", "missing"))
-        return {key: value for key, value in entries if key != "healthcheck_defaults"}
-
-    services = spec.get("services")
-    if not isinstance(services, Mapping):
-        return spec
-    return {**spec, "services": {name: without(service) for name, service in services.items()}}
-
-
-def _format(reported: object) -> int:
-    return reported if isinstance(reported, int) else FIRST
-
-
 def _holders(found: Mapping[str, Any]) -> list[Holder]:
     """Parse the nodes that an agent lists as holding a deployment. Skip any whose key does not match its id."""
     from gary.core.trust.keys import node_id_of
@@ -708,7 +671,7 @@ def _holders(found: Mapping[str, Any]) -> list[Holder]:
             case {"node": str(node), "key": str(key), "epoch": int(boot_epoch), "name": str(name)}:
                 public = _public(key)
                 if node_id_of(public) == node:
-                    holders.append(Holder(node, public, boot_epoch, name, _format(entry.get("reads"))))
+                    holders.append(Holder(node, public, boot_epoch, name))
     return holders
 
 

@@ -130,12 +130,12 @@ def _room(node: Json, published: Collection[tuple[int, str]]) -> AvailableResour
 
 
 def measured_memory(node: Json) -> MemoryRoom | None:
-    found = node.get("measured_memory")  # Gary 0.16 does not send it.
+    found = node["measured_memory"]
     return MemoryRoom(*(found[each.name] for each in fields(MemoryRoom))) if found else None
 
 
 def memory_of(slot: Json) -> MemoryNeed:
-    found = slot.get("memory")  # Gary 0.16 does not send it.
+    found = slot.get("memory")  # A stopped slot has none.
     return MemoryNeed(*(found[name] for name in MemoryNeed._fields)) if found else NO_NEED
 
 
@@ -144,12 +144,12 @@ def _fitness(found: Json | None) -> Fitness:
 
 
 def _fitness_of_copy(copy: Json) -> Fitness:
-    return _fitness(copy.get("fitness"))  # Gary 0.14 does not send it.
+    return _fitness(copy["fitness"])
 
 
 def fault_on(node: NodeId, facts: Json) -> Fitness:
     """Return the worst fault of ``node`` for the service or the address that ``facts`` describes."""
-    return _fitness(facts.get("faults", {}).get(node))  # Gary 0.15 does not send them.
+    return _fitness(facts["faults"].get(node))
 
 
 def _joined(*reasons: str) -> str:
@@ -176,7 +176,7 @@ class _Application:
         self._sizes = sizes
         self._services: dict[str, Json] = {service["name"]: service for service in facts["services"]}
         self._rows: dict[Slot, Json] = {row["slot"]: row for row in facts["slots"]}
-        self._unwritable = facts.get("unwritable", ())  # Gary 0.16 does not send them.
+        self._unwritable = facts["unwritable"]
         self._members = [node for node in facts["members"] if node in rooms]
         self._kept = Counter((row["node"], service_of(row["slot"])) for row in facts["slots"])
         self._fates: dict[Slot, Fate] = {}
@@ -274,12 +274,11 @@ class _Application:
 
         copies = [Copy(c["node"], c["age_s"], c["is_recent"], fitness(c)) for c in group["copies"]]
         mode, voters = Partition(group["mode"]), tuple(map(frozenset, group["voters"]))
-        uncopied, deposed = group.get("uncopied", ""), group.get("deposed", ())
-        return GroupFacts(mode, group["home"], voters, copies, uncopied, self._unwritable, deposed)
+        return GroupFacts(mode, group["home"], voters, copies, group["uncopied"], self._unwritable, group["deposed"])
 
     def _of_replicated(self, slot: Slot, group: Json) -> Prediction:
         obstacle, best, newest = self._fate(group)
-        has_data = slot not in group.get("without_mounts", ())  # Gary 0.16 does not send them.
+        has_data = slot not in group["without_mounts"]
         age_s = newest.age_s if newest and has_data and obstacle is not Obstacle.UNCOPIED else None
         if obstacle is not None:
             reason = group["uncopied"] if obstacle is Obstacle.UNCOPIED else obstacle.value
@@ -304,7 +303,7 @@ class _Application:
             if row["node"] in self._rooms:
                 kept.setdefault(row["node"], []).append(row["slot"])
         members = {node: self._rooms[node].zone for node in (*self._facts["members"], *kept) if node in self._rooms}
-        faulty = {(node, name) for name, service in self._services.items() for node in service.get("faults", ())}
+        faulty = {(node, name) for name, service in self._services.items() for node in service["faults"]}
         result = distribute([*vacancies.values()], [*self._rooms.values()], kept, members, faulty, sizes=self._sizes)
         targets = {slot: node for node, slots in result.invited.items() for slot in slots}
         for row in rows:

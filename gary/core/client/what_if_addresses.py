@@ -1,6 +1,6 @@
 """Predict what the loss of some nodes would do to the addresses that clients use. No IO.
 
-The inputs are those of ``what_if``, and its predictions for the replicas. Gary 0.14 sends no addresses.
+The inputs are those of ``what_if``, and its predictions for the replicas.
 """
 
 from __future__ import annotations
@@ -57,11 +57,11 @@ def _of_application(
         if node := targets.get(slot := row["slot"], row["node"]):
             running[service_of(slot)].add(node)
             staying[service_of(slot)].update({node} & {row["node"]})
-    published = facts.get("host_addresses", {}).items()
+    published = facts["host_addresses"].items()
     if names := [name for name, nodes in published if running[name] and any(node in lost for node in nodes)]:
         yield AddressPrediction(facts["name"], names, AddressOutcome.CHANGES)
     members = {*facts["members"], *(node for nodes in running.values() for node in nodes)}
-    for row in (row for row in facts.get("addresses", ()) if row["node"] in lost):
+    for row in (row for row in facts["addresses"] if row["node"] in lost):
         objections = {node: why for why, nodes in row["unsuitable"].items() for node in nodes if node in survivors}
         able = rendezvous(row["address"], [node for node in survivors if node in members and node not in objections])
         # As in ``address_holders``, the services count before faults. Among equals, a node that does not wait for a new

@@ -36,8 +36,7 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
         hint = "bring that host back; if it is lost for good, see 'gary release --help'"
         raise CommandError(ErrorCode.CONFLICT, f"cannot reach {names(nodes[0])}, which has the data of {slot}", hint)
     arguments = {"slot": slot, "empty": command.has_flag("empty")}
-    hint = f"check that {names(node)} runs Gary 0.17.0 or later"
-    return await forward(here, deployment, node, ops.ACCEPT_FINDINGS, arguments, hint)
+    return await forward(here, deployment, node, ops.ACCEPT_FINDINGS, arguments, "see 'gary status'")
 
 
 async def _accept_low_memory(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:

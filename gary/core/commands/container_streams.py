@@ -25,7 +25,7 @@ from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
 from gary.shell_commands import shell_command
 from gary.spec import RuntimeName
-from gary.transfer.base import StreamKind, check_has_streams
+from gary.transfer.base import StreamKind
 
 _ACTIONS = {
     StreamKind.EXEC: "ran a command in",
@@ -38,8 +38,6 @@ async def request_ticket(here: CommandedNode, command: Command, deployment: Depl
     """Reply with a ticket for the replica ``slot``, or for the first one if ``slot`` is only a service."""
     check_is_application(deployment)
     kind, promise = _kind(command), find_replica(here, deployment, command["slot"])
-    if (profile := here.cluster.profile(promise.node)) is not None:
-        check_has_streams(profile.version, f"{here.cluster.display_name(promise.node)}, which runs {promise.slot},")
     arguments: Json = {"slot": promise.slot, "kind": kind.value, "privileged": command.has_flag("privileged")}
     arguments |= {"operator": command.operator, "relay": command.asker}
     return await forward(here, deployment, promise.node, ops.CONTAINER_TICKET, arguments, _see(deployment))

@@ -110,8 +110,7 @@ async def _ask(here: CommandedNode, command: Command, node: NodeId, arguments: J
         except CommandError as error:
             if error.code not in (ErrorCode.TIMEOUT, ErrorCode.UNAVAILABLE):
                 message = f"cannot {command.operation.name} {here.cluster.display_name(node)}: {error.message}"
-                hint = error.hint or "upgrade Gary on that node to 0.14.0 or later"
-                raise CommandError(error.code, message, hint) from error
+                raise CommandError(error.code, message, error.hint) from error
         await here.tasks.sleep(POLL_S)
 
 

@@ -43,7 +43,7 @@ def redirection(here: CommandedNode, command: Command, app: str | None) -> Comma
         message = f"cannot run {operation.name} through the key socket: it needs the agent's own socket"
         return CommandError(ErrorCode.REFUSED, message, f"run it as root on {here.settings.name}")
     message = "the key socket accepts only signed commands"
-    return CommandError(ErrorCode.ELSEWHERE, message, "use the 'gary' CLI, version 0.15.0 or later", found)
+    return CommandError(ErrorCode.ELSEWHERE, message, "use the 'gary' CLI", found)
 
 
 def _locate(here: CommandedNode, id: DeploymentId) -> Json:

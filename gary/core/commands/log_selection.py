@@ -7,14 +7,11 @@ from math import inf
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import older_version
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot, index_of, service_of
+from gary.identity import Slot, index_of, service_of
 from gary.runtime.base import LogWindow, format_timestamp
-
-FILTERS_SINCE = (0, 14)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,9 +68,3 @@ def resolved_selection(
             return selection
         raise
     return replace(selection, index=index_of(slot))
-
-
-def cannot_filter(here: CommandedNode, node: NodeId, selection: LogSelection, error: CommandError) -> str:
-    """Return the reason to show if a request for logs failed because ``node`` is too old, or else an empty string."""
-    version = older_version(here, node, error, FILTERS_SINCE) if selection.window.is_limited else ""
-    return version and f"the node runs Gary {version}, which cannot filter logs by time"

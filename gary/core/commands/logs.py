@@ -9,12 +9,7 @@ from typing import Any
 from gary import operations as ops
 from gary.core.commands import previous_logs
 from gary.core.commands.command import Command, Json
-from gary.core.commands.log_selection import (
-    LogSelection,
-    cannot_filter,
-    resolved_selection,
-    selection_of,
-)
+from gary.core.commands.log_selection import LogSelection, resolved_selection, selection_of
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.peers import read_items
@@ -79,10 +74,7 @@ class _LogSession:
         self._asked = 0
         self._missed: set[NodeId] = set()
         """The members that were reported as not responding, and have sent no line since."""
-        self._unable: set[NodeId] = set()
-        """The members that cannot filter by time. They are not asked again."""
-        # Batches arrive so fast that a reader without flow control would lose most of them.
-        if command.has_flag(BATCHES) and isinstance(self.responder, RemoteResponder) and self.responder.is_paced:
+        if isinstance(self.responder, RemoteResponder):
             self._packer = Packer()
             self.responder.item(self._packer.take())  # This keeps the request from timing out if the engine is slow.
 
@@ -167,7 +159,7 @@ class _LogSession:
     def _ask_members(self, state: State) -> None:
         """Request container logs from the other members. A member that was asked before sends only new lines."""
         members = frozenset(node for node, membership in state.members.items() if membership.role is Role.MEMBER)
-        for node in sorted(members - self._sources.keys() - self._unable - {self.here.node}):
+        for node in sorted(members - self._sources.keys() - {self.here.node}):
             if node in self.here.cluster.alive:
                 tail = 0 if node in self._members else self._tail
                 self._sources[node] = self.here.tasks.start(self._read_member(node, tail))
@@ -176,17 +168,15 @@ class _LogSession:
         self._members = members
 
     async def _read_member(self, node: NodeId, tail: int | None) -> None:
-        operation = ops.LOCAL_FILTERED_LOGS if self.selection.window.is_limited else ops.LOCAL_LOGS
         arguments = {**self.selection.arguments(), "deployment": self._deployment, "follow": self._follow, "tail": tail}
-        # Forwarding a batch as one frame per line would overflow the transport's queue.
-        arguments[BATCHES] = self._packer is not None or not isinstance(self.responder, RemoteResponder)
+        arguments[BATCHES] = True
         self._asked += 1
         try:
-            await read_items(self.here, node, operation, arguments, partial(self._put_from, node), self._room)
+            await read_items(self.here, node, ops.LOCAL_LOGS, arguments, partial(self._put_from, node), self._room)
         except TooManyRequests:
             raise
-        except CommandError as error:
-            self._report_failure(node, error)
+        except CommandError:
+            self._report_missing(node)
         finally:
             self._asked -= 1
 
@@ -203,15 +193,6 @@ class _LogSession:
             self.put({"lost": item["lost"]})
         elif all(isinstance(text, str) for text in line.values()):
             self.put(line)
-
-    def _report_failure(self, node: NodeId, error: CommandError) -> None:
-        if not (reason := cannot_filter(self.here, node, self.selection, error)):
-            self._report_missing(node)
-            return
-        # A member without a matching replica is asked again, because it may get one.
-        for slot in self._slots_on(node):
-            self._unable.add(node)
-            self.put({"slot": slot, "node_name": self.here.cluster.display_name(node), "unavailable": reason})
 
     def _report_missing(self, node: NodeId) -> None:
         """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage."""

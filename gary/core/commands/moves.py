@@ -94,7 +94,7 @@ async def _forward(
         other = "promote" if slot in replicated_slots(deployment.state) else "release"
         hint = f"bring that host back; if it is lost for good, see 'gary {other} --help'"
         raise CommandError(ErrorCode.CONFLICT, f"cannot reach {name}, which has the data of {slot}", hint)
-    hint = f"check that {name} runs Gary 0.14.0 or later, and that the service is not scaled down"
+    hint = "check that the service is not scaled down"
     return await forward(here, deployment, source, operation, arguments, hint)
 
 

@@ -133,7 +133,7 @@ class _Rebalance:
                 answer = await here.tasks.call(move.source, ops.OFFER_SLOTS, arguments, REQUEST_WAIT_S * here.pace)
             except CommandError as error:
                 if error.code is ErrorCode.REFUSED:
-                    return f"{names(move.source)} refused; it may run a Gary before 0.14.0"
+                    return f"{names(move.source)} refused: {error.message}"
                 answer = {"is_gone": error.code is ErrorCode.NOT_FOUND or move.source not in here.cluster.alive}
             state, view = deployment.state, deployment.view()
             if answer.get("is_stateful") is True or not all(map(state.wants, move.slots)):

@@ -13,7 +13,6 @@ from typing import Any
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import older_version
 from gary.core.commands.replies.status_json import validate_report, with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.io_requests import MeasureUsage, UsageSeen
@@ -23,7 +22,6 @@ from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.operations import Operation
 from gary.runtime.base import Container, ContainerState
 
-STATS_SINCE = (0, 14)
 ANSWER_WAIT_S = 8.0
 """Longer than a measurement can take, so that a slow engine is not mistaken for an unreachable node."""
 
@@ -71,10 +69,8 @@ async def usage_reports(
             return {"unavailable": "the node is down"}
         try:
             return _checked(await here.tasks.call(node, operation, arguments, ANSWER_WAIT_S))
-        except CommandError as error:
-            version = older_version(here, node, error, STATS_SINCE)
-        reason = f"the node runs Gary {version}, which has no stats" if version else "the node is not responding"
-        return {"unavailable": reason}
+        except CommandError:
+            return {"unavailable": "the node is not responding"}
 
     return await here.tasks.all_of({node: ask(node) for node in sorted(set(nodes))})
 

@@ -110,4 +110,4 @@ class VoteWait:
         reached = {node for node, contact_s in self._contact_s.items() if contact_s >= LISTEN_S}
         if candidate == self._node:
             return record.has_majority({candidate, *reached})
-        return candidate in reached  # A candidate with Gary 0.15 does not listen by itself.
+        return candidate in reached

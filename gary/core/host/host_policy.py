@@ -126,13 +126,13 @@ class Policy:
 def declined_kinds(given: Collection[str]) -> tuple[str, ...]:
     """Return the sorted ``Policy.declines`` for the kinds that an operator has ``given``.
 
-    ``ALL`` is followed by every kind that this version knows, because agents before 0.14 do not know ``ALL``.
+    ``ALL`` is followed by every kind that this version knows, because ``gary nodes`` lists the exceptions by kind.
     """
     return tuple(sorted({*given, *(access.value for access in Access if ALL in given)}))
 
 
 VOTE_ONLY = Policy(declined_kinds([ALL, SERVICES]))
-"""The policy of a node that only votes. It also has no runtime, so Gary 0.16 and earlier give it no replica either."""
+"""The policy of a node that only votes."""
 
 
 def host_use(service: Service) -> HostUse:

@@ -52,7 +52,7 @@ class Requirement:
 class AvailableResources:
     """A node's free capacity, labels and features. ``free_*`` excludes reserved resources; ``ports`` are in use.
 
-    ``memory``: what the host really has free. It is None until that is measured, and before Gary 0.17.
+    ``memory``: what the host really has free. It is None until that is measured.
     """
 
     node: NodeId

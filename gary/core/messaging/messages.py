@@ -190,7 +190,7 @@ class Dismissed:
 
     The receiver or another member recorded this in ``epoch`` with ``counter``. ``proofs`` identify the instances that
     the sender knows. The message does not apply to other instances with the same name. ``changed_at_s`` is the Unix
-    time of the sender's newest generation, or 0 before Gary 0.17.
+    time of the sender's newest generation.
     """
 
     deployment: DeploymentId
@@ -410,7 +410,7 @@ def encode_resources(room: AvailableResources) -> list[Any]:
 
 
 def _later_room_fields(abilities: Capabilities, policy: Policy, memory: MemoryRoom | None) -> list[Any]:
-    """Return the resource fields added after Gary 0.1, without trailing empty ones."""
+    """Return the resource fields that may be left out, without trailing empty ones."""
     fields: list[Any] = [
         abilities.platform,
         list(abilities.runtimes),

@@ -1,8 +1,7 @@
 """Batch the items of a response stream, so that many items share one frame and one encryption.
 
 A batch is ``{"batch": [item, …], "first": number}``. Items are numbered from 0, so the next batch shows how many items
-a lost batch had. An empty batch ends the stream. Batches are sent only if the request has the argument ``BATCHES``.
-Gary 0.1 neither requests nor sends them.
+a lost batch had. An empty batch ends the stream.
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 BATCHES = "batches"
+"""The argument without which Gary 0.17 sends a frame for each item."""
 SIZE_BYTES = 32 * 1024
 ITEM_BYTES = 100
 """The estimated size of an item, not counting its strings."""

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 CHECK_S = 2.0
 """How often the servers are checked while nothing changes."""
 LABELS_WAIT_S = 5.0
-"""How long a socket's first listing waits for the other hosts' labels. A host of Gary 0.2 never sends any."""
+"""How long a socket's first listing waits for the other hosts' labels."""
 
 
 def socket_key(deployment: DeploymentId, service: Service) -> str:

@@ -98,7 +98,7 @@ def _of_lost_deployments(here: NotifyingNode) -> Iterator[Alert]:
 
 def of_hold(node: NodeId, name: str) -> Alert:
     title = f"{name} is on hold: other nodes reject its certificate"
-    detail = f"It has missed a rotation of the CA, or a host with Gary 0.16 has a wrong clock. It {HOLD_EFFECT}."
+    detail = f"It has missed a rotation of the CA. It {HOLD_EFFECT}."
     return Alert(Subject(Kind.REJECTED, "", node), title, detail, f"Run on {name}: gary doctor", LOST_S, is_local=True)
 
 

@@ -450,7 +450,7 @@ class Participant:
     def problem(self) -> str:
         """Return why this node cannot keep copies, or an empty string."""
         if self.here.advertising.only_votes and self.here.node in self.record.holders:
-            return ONLY_VOTES  # A home with Gary 0.16 or earlier asks it anyway.
+            return ONLY_VOTES  # It was a holder before its policy changed.
         store = self.store
         write_error = self.writes.error or ("" if store.contents is None else store.contents.write_error)
         scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""

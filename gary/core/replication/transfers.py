@@ -76,7 +76,7 @@ class Transfers:
         def answered(response: Mapping[str, Any]) -> None:
             ticket = source_in(response, here.swim.member(source), group.name(source))
             parent, size_bytes = response.get("parent"), response.get("size_bytes", -1)
-            shared_bytes = response.get("shared_bytes", 0)
+            shared_bytes = response.get("shared_bytes", -1)
             are_sizes = type(size_bytes) is int and type(shared_bytes) is int and 0 <= shared_bytes <= size_bytes
             if ticket is None or parent not in ("", *held) or not are_sizes:
                 self._failed(source, "it did not return a valid ticket")
@@ -189,6 +189,6 @@ class Transfers:
         request = OfferSnapshot(group.saved.store, name, "" if parent is None else parent.name, ticket_owner)
         assert group.store.contents is not None
         shared_bytes = next(stored.shared_bytes for stored in group.store.contents.snapshots if stored.name == name)
-        size_bytes = min(wanted.size_bytes, changed_bytes) + shared_bytes  # Gary 0.14 reads only this size.
+        size_bytes = min(wanted.size_bytes, changed_bytes) + shared_bytes
         details = {"parent": request.parent, "size_bytes": size_bytes, "shared_bytes": shared_bytes}
         group.here.questions.ask(request, lambda ticket: offered(ticket, details), failed)

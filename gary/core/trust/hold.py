@@ -1,8 +1,8 @@
 """Put this node on hold if its peers reject its certificate after a long absence.
 
 The cluster has then probably rotated its CA and gone on, so this node's documents and data are outdated. A node on hold
-takes over nothing, runs no schedule or backup, and starts no replica that was not running. A peer with Gary 0.16 and a
-wrong clock rejects it too, so the node stops nothing (rule 5).
+takes over nothing, runs no schedule or backup, and starts no replica that was not running. A rejection proves no
+rotation, so the node stops nothing (rule 5).
 
 Both ends of a connection see a rejection. The absence tells them apart: the agent was not running, or it was cut off
 from several peers. So the survivor of two hosts goes on when the other is reinstalled.

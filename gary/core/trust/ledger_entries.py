@@ -4,8 +4,7 @@ A root CA signs each statement, and every node verifies it. A statement is msgpa
 and stored with the signing CA's public key and the signature, which also covers the cluster id.
 
 A newer Gary may add kinds or fields. If the signature is valid, such a statement is stored and forwarded like any
-other, so that ledgers stay equal, but has no effect here. Gary 0.1 rejects it, and then keeps comparing its ledger
-with those of its peers.
+other, so that ledgers stay equal, but has no effect here.
 """
 
 from __future__ import annotations
@@ -94,7 +93,7 @@ class ClusterGrant:
     """A statement that gives the key ``operator`` a ``role`` for the cluster and all its applications.
 
     ``watchword`` is the operator's verification secret for the cluster. ``expires_s`` is Unix time, or 0 for never.
-    ``nonce`` tells it from an equal grant that was revoked. Gary 0.14 cannot read it, and so gives the key nothing.
+    ``nonce`` tells it from an equal grant that was revoked.
     """
 
     operator: bytes

@@ -149,8 +149,7 @@ class Trust:
                 "other nodes reject this node's certificate, probably because the cluster's CA was rotated while "
                 "it was down."
             )
-            other_cause = "A wrong clock on nodes with Gary 0.16 or older has the same effect."
-            here.events.tell("trust", f"{message} {REINVITE} {other_cause}")
+            here.events.tell("trust", f"{message} {REINVITE}")
 
     @property
     def is_left_behind(self) -> bool:

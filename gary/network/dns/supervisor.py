@@ -16,7 +16,6 @@ from gary.child_processes import ServerSupervisor, connect_to
 from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork, bridge, router_of
 from gary.network.dns.resolver import NetworkRow, Table
 from gary.network.dns.server import COUNTERS, PORT
-from gary.network.fdstore import take_stored_sockets
 from gary.network.namespace import Namespace
 
 _log = logging.getLogger(__name__)
@@ -84,21 +83,11 @@ class DnsSupervisor(ServerSupervisor):
             _log.warning("the DNS server has answered no query for %g s", _HUNG_S)
             self._send_kill()
 
-    async def stop(self) -> None:
-        await super().stop()
-        for stored in take_stored_sockets(self._namespace.name, self._namespace.identity):
-            stored.close()
-
     async def _connect(self) -> socket.socket | None:
-        connection = await self._namespace.inside(lambda: connect_to(_CONTROL_ADDRESS))
-        if connection is not None:
-            for unused in take_stored_sockets(self._namespace.name, self._namespace.identity):
-                unused.close()
-        return connection
+        return await self._namespace.inside(lambda: connect_to(_CONTROL_ADDRESS))
 
     async def _listen(self) -> list[int]:
-        stored = take_stored_sockets(self._namespace.name, self._namespace.identity)
-        return await self._namespace.inside(lambda: _make_sockets(stored))
+        return await self._namespace.inside(_make_sockets)
 
     def _arguments(self) -> Sequence[object]:
         return self._namespace.path, self._namespace.identity
@@ -110,19 +99,16 @@ def _has_input(descriptor: int) -> bool:
     return bool(poll.poll(0))
 
 
-def _make_sockets(stored: Sequence[socket.socket]) -> list[int]:
-    """Create the DNS server's sockets in the calling thread's network namespace.
-
-    ``stored`` has existing UDP and TCP sockets to reuse, or is empty.
-    """
+def _make_sockets() -> list[int]:
+    """Create the DNS server's sockets in the calling thread's network namespace."""
     with contextlib.ExitStack() as stack:
-        udp, tcp = map(stack.enter_context, stored or (socket.socket(type=socket.SOCK_DGRAM), socket.socket()))
+        udp = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        tcp = stack.enter_context(socket.socket())
         control = stack.enter_context(socket.socket(socket.AF_UNIX))
         _enlarge_buffers(udp)
-        if not stored:
-            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            udp.bind(("0.0.0.0", PORT))
-            tcp.bind(("0.0.0.0", PORT))
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        udp.bind(("0.0.0.0", PORT))
+        tcp.bind(("0.0.0.0", PORT))
         tcp.listen(socket.SOMAXCONN)
         control.bind(_CONTROL_ADDRESS)
         control.listen()

@@ -10,6 +10,7 @@ from typer.testing import CliRunner, Result
 
 from gary.cli.app import app
 from gary.identity import pseudonym
+from gary.reasons import code_of
 from tests.gary.agent_double import CLUSTER, AgentDouble
 
 SHOP = pseudonym("shop", CLUSTER)
@@ -29,6 +30,7 @@ def a_slot(slot: str, state: str, node: str = "a", **more: object) -> dict[str, 
         {"slot": slot, "service": slot.split("/")[0], "state": state}
         | placement
         | {"generation": "g1", "current": True, "reason": "", "restarts": 0, "ports": []}
+        | {"reason_code": code_of(str(more.get("reason", ""))).value}
         | more
     )
 
@@ -50,6 +52,7 @@ def a_status(state: str, *slots: Mapping[str, object], generation: str = "g1", *
 
 
 DEPLOYED = {
+    "with_new_mounts": [],
     "name": "shop",
     "id": "0",
     "generation": "g1",

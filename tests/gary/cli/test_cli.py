@@ -183,7 +183,6 @@ def _rendered_lines(renderable: RenderableType, width: int) -> list[str]:
 
 
 def _node(name: str, **more: object) -> dict[str, object]:
-    """Return a node as Gary 0.2 describes it, with the fields in ``more``."""
     capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30, "runtimes": ["docker"]}
     return (
         {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True}
@@ -198,37 +197,24 @@ def test_nodes_shows_why_a_node_may_decline_in_a_terminal_of_80_columns() -> Non
         _node("database-1", **used, self=True, host_ports=["80/tcp"], labels={"zone": "a"}),
         _node("database-2", **used, accepting=False, runtimes=["process"]),
         _node("database-3", **used | {"private_networks": False}, runtimes=[]),
-        _node("database-4", **used, status="dead", runtimes=[], accepting=False),
+        _node("database-4", **used, status="dead", runtimes=[], accepting=False, missed_by=["a"]),
+        {"node": "e" * 32, "name": "old", "status": "expelled"},
     ]
     assert _rendered_lines(nodes_table({"nodes": nodes}), 80) == [
-        "NAME                     STATUS            CONTAINERS   CPUS     MEMORY",
-        "───────────────────────────────────────────────────────────────────────────",
-        "database-1 (this node)   alive             3/100        0.25/2   0.09/8 GiB",
-        "database-2               alive, draining   3/100        0.25/2   0.09/8 GiB",
-        "database-3               alive             3/100        0.25/2   0.09/8 GiB",
-        "database-4               dead              3/100        0.25/2   0.09/8 GiB",
-        "(terminal too narrow for ADDRESS, RUNTIMES, LABELS, NODE)",
+        "NAME                     STATUS              CONTAINERS   CPUS     MEMORY",
+        "─────────────────────────────────────────────────────────────────────────────",
+        "database-1 (this node)   alive               3/100        0.25/2   0.09/8 GiB",
+        "database-2               alive, draining     3/100        0.25/2   0.09/8 GiB",
+        "database-3               alive               3/100        0.25/2   0.09/8 GiB",
+        "database-4               dead, missed by 1   3/100        0.25/2   0.09/8 GiB",
+        "old                      expelled",
+        "(terminal too narrow for CONDITIONS, ADDRESS, RUNTIMES, LABELS, NODE)",
         "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by default.",
         "",
         "database-1: no process runtime; host ports in use: 80/tcp",
         "database-2: no docker runtime",
         "database-3: no engine responds; no private networks",
     ]
-
-
-def test_nodes_from_an_older_agent_take_one_line_each_in_a_terminal_of_80_columns() -> None:
-    dead = _node("database-2", status="dead", address="192.168.100.102:7946", missed_by=["a", "b", "c"])
-    expelled = {"node": "e" * 32, "name": "old", "status": "expelled"}
-    answer = {"nodes": [_node("database-1", self=True), dead, expelled]}
-    assert _rendered_lines(nodes_table(answer), 80) == [
-        "NAME                     STATUS              CONTAINERS   CPUS   MEMORY",
-        "───────────────────────────────────────────────────────────────────────",
-        "database-1 (this node)   alive               3/100        2      8 GiB",
-        "database-2               dead, missed by 3   3/100        2      8 GiB",
-        "old                      expelled",
-        "(terminal too narrow for ADDRESS, RUNTIMES, NODE)",
-    ]
-    assert "NODE" in _rendered_lines(nodes_table(answer), 200)[0]
 
 
 def test_promises_summarize_the_assessments_in_a_narrow_terminal() -> None:
@@ -418,15 +404,11 @@ def test_deploy_names_the_nodes_whose_upgrade_it_waits_for(
     assert gary(agent, "deploy", compose_file, "--detach").exit_code == 0
 
 
-def test_status_shows_waiting_deploys_and_an_unfinished_upgrade(agent: AgentDouble, commands: PreparedCommands) -> None:
-    waiting = {"node_name": "node-a", "nodes": ["node-b"], "needs": ["services.web.shm_size"]}
-    commands.answers["status"] = WHOLE | {"waiting": [waiting], "cannot_read": ["node-c"], "upgrade_has_ended": False}
+def test_status_names_the_nodes_that_cannot_read_the_deployment(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers["status"] = WHOLE | {"cannot_read": ["node-c"]}
     shown = gary(agent, "status", "shop")
-    line = "the deploy from node-a is waiting for an upgrade of node-b to a Gary version that supports"
-    assert f"{line} services.web.shm_size" in shown.stdout
     assert "node-c cannot run this deployment until upgraded" in shown.stdout
-    assert "gary upgrade" in shown.stderr
-    commands.answers["status"] = WHOLE | {"upgrade_has_ended": True}
+    commands.answers["status"] = WHOLE
     assert "upgrade" not in gary(agent, "status", "shop").output
 
 

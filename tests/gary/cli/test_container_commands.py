@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from typer.main import get_command
@@ -12,9 +11,6 @@ from typer.testing import CliRunner
 
 from gary.cli.app import app
 from gary.cli.container_commands import environment
-from gary.cli.container_streams import request_target
-from gary.errors import CommandError, ErrorCode
-from gary.transfer.base import StreamKind
 
 
 @pytest.mark.parametrize(
@@ -67,9 +63,3 @@ def test_a_local_port_that_is_in_use_is_reported(tmp_path: Path) -> None:
         result = CliRunner().invoke(app, ["--socket", str(tmp_path / "none"), "port-forward", "shop/db", str(port)])
     assert result.exit_code == 1
     assert f"cannot listen on local port {port}: it is in use" in result.stderr
-
-
-def test_an_agent_without_the_route_is_reported_as_too_old() -> None:
-    agent = Mock(call=Mock(side_effect=[CommandError(ErrorCode.NOT_FOUND, "no such API route"), {"version": "0.2.0"}]))
-    with pytest.raises(CommandError, match=r"the agent has Gary 0\.2\.0, which cannot open streams"):
-        request_target(agent, "shop/web", StreamKind.EXEC)

@@ -13,7 +13,8 @@ import pytest
 
 from gary.cli.mounts.payload_spool import INLINE_TOTAL_BYTES_MAX
 from gary.cli.mounts.tar_archives import CannotUpload, packed, survey
-from gary.spec import Mount, Partition, Payload, Service, from_json, needed_format
+from gary.formats import FIRST
+from gary.spec import Mount, Payload, Service, from_json
 from gary.spec.host_data import UNKNOWN
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, gary
@@ -44,7 +45,6 @@ class Project:
 @pytest.fixture
 def project(tmp_path: Path, agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.setenv("PATH", "")  # Hide the docker command, so that no engine is queried for images.
-    commands.answers = {"version": {**FIRST_QUESTIONS["version"], "settled": 2}, "resolve": [{"services": {}}]}
     write(tmp_path, {"conf/a": "1", "conf/sub/b": "22", "data/rows": "333"})
     return Project(tmp_path, agent)
 
@@ -159,14 +159,13 @@ def test_the_upload_limit_rejects_only_paths_that_must_be_uploaded(
     assert (project.web.mounts[0].payload, project.web.mounts[0].imprint) == (None, UNKNOWN)
 
 
-@pytest.mark.parametrize(("x_gary", "partition"), [("", Partition.HEAL), ("partition: hold", Partition.HOLD)])
-def test_until_the_upgrade_is_finished_relative_paths_refer_to_the_hosts(
-    project: Project, x_gary: str, partition: str
-) -> None:
-    del project.agent.commands.answers["version"]
-    logs = os.path.relpath("/var/log/shop", project.directory)
-    project.deploy(f"volumes: ['./conf:/conf:ro', '{logs}:/logs'], x-gary: {{{x_gary}}}")
-    assert (needed_format(from_json(project.sent("deploy")["spec"])), project.web.partition) == (1, partition)
+def test_nothing_is_sent_to_a_cluster_that_would_drop_the_uploads(project: Project) -> None:
+    project.agent.commands.answers["version"] = {**FIRST_QUESTIONS["version"], "settled": FIRST}
+    write(project.directory, {"compose.yaml": "services: {web: {image: nginx, volumes: ['./conf:/conf:ro']}}"})
+    result = gary(project.agent, "deploy", project.directory / "compose.yaml")
+    assert result.exit_code == 5
+    assert "gary upgrade --finish" in result.stderr
+    assert not any(op == "resolve" or op == "deploy" for op, _ in project.agent.commands.asked)
 
 
 def test_a_file_that_changes_or_cannot_be_read_is_named_in_the_error(tmp_path: Path) -> None:

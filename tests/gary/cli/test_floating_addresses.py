@@ -235,11 +235,3 @@ def test_what_if_says_why_an_address_is_lost(service, others, reason):
     shop = Shop(service, **({others: ("n1", "n2")} if others else {}))
     assert f"shop: {IP} is lost: {reason}" in text(loss_page(shop.loss("n0")))
     assert text(losses_table(cluster_facts(shop.call).each_loss()))[-1] == f"shop: {IP} is lost with n0 or zone z0"
-
-
-def test_answers_of_older_agents_show_no_address():
-    shop = Shop(PLAIN)
-    status, facts = dict(shop.status()), cluster_facts(shop.call)
-    del status["addresses"], facts.applications[0]["addresses"], facts.applications[0]["host_addresses"]
-    assert not any("HOLDER" in line for line in text(status_page(status)))
-    assert [loss["addresses"] for loss in facts.each_loss() if loss["addresses"]] == []

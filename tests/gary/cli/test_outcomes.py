@@ -83,16 +83,6 @@ def test_a_long_error_is_printed_once(agent: AgentDouble, commands: PreparedComm
     assert gary(agent, "status", "shop").stdout.count(LONG) == 1
 
 
-def test_thousands_of_unassigned_slots_take_a_few_lines_even_from_an_older_agent(
-    agent: AgentDouble, commands: PreparedCommands
-) -> None:
-    status = a_status("degraded", *(a_slot(f"web/{index}", "unkept", "") for index in range(2000)))
-    commands.answers = {"status": [CommandError(ErrorCode.BAD_REQUEST, "brief is unknown"), status]}
-    shown = gary(agent, "status", "shop", "--verbose").stdout
-    assert "and 1995 unassigned" in shown
-    assert len(shown.splitlines()) < 30
-
-
 def test_the_live_table_fits_the_screen_and_shows_what_a_starting_slot_waits_for() -> None:
     slots = [a_slot(f"web/{index}", "healthy") for index in range(50)]
     slots.append(a_slot("web/50", "starting", reason="stopping the old one, up to 10 s"))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import pytest
 
 from gary import frozen_text
@@ -54,7 +52,6 @@ def test_a_failed_deploy_rewords_reasons_but_not_the_logs_of_containers(
     assert [line for line in lines if STORED in line] == [f"  | {STORED}"]
 
 
-@pytest.mark.parametrize("code", [{}, {"reason_code": "completed"}], ids=["before 0.14", "with a reason code"])
-def test_a_completed_job_does_not_repeat_its_state_as_its_reason(code: Mapping[str, str]) -> None:
-    slot = a_slot("job/1", "healthy", job="completed", reason=frozen_text.COMPLETED) | dict(code)
+def test_a_completed_job_does_not_repeat_its_state_as_its_reason() -> None:
+    slot = a_slot("job/1", "healthy", job="completed", reason=frozen_text.COMPLETED)
     assert slot_line(slot) == "job/1 completed on node-a"

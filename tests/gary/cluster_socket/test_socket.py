@@ -237,8 +237,8 @@ def test_a_new_agent_replaces_a_server_whose_library_was_updated(host, monkeypat
 
 
 @pytest.mark.long
-def test_the_socket_stays_the_same_through_an_upgrade_from_0_14_and_a_downgrade(host, tmp_path):
-    command = ["git", "archive", "--output", tmp_path / "old.zip", read("0.14.0")[0], "gary"]
+def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(host, tmp_path):
+    command = ["git", "archive", "--output", tmp_path / "old.zip", read("0.17.0")[0], "gary"]
     subprocess.run(command, cwd=Path(__file__).parents[3], check=True)
     shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
     program = """

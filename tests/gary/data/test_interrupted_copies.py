@@ -16,7 +16,6 @@ from gary.core.io.data_requests import CopyData
 from gary.core.io.snapshot_requests import PullSnapshot, RemoveStore
 from gary.daemon import snapshot_host
 from gary.data.store_directory import DATA
-from gary.transfer import snapshot_streams
 from gary.transfer.base import Interruption, Source
 from gary.transfer.ipc import Admit, SnapshotOffer
 from gary.transfer.protocol import READ_TIMEOUT_S
@@ -107,24 +106,6 @@ async def test_a_connection_that_has_ended_between_two_snapshots_is_replaced(
     finally:
         worker.server.revoke(STORE.deployment, "")
     assert await holder.names() == ["1", "2"]
-
-
-async def test_a_snapshot_continues_from_a_source_that_sends_it_whole_again(
-    home: StoreHost, holder: StoreHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    data = await with_snapshot(home)
-    await interrupt(holder, pull := await home.offer("1"))
-    send, tls = snapshot_streams.send, workers.credentials()
-    # Like Gary 0.15, this source does not read what the client already has.
-    monkeypatch.setattr(
-        snapshot_streams, "send", lambda to, streams, offer, _, count: send(to, streams, offer, {}, count)
-    )
-    server = workers.Host(tmp_path / "old").server
-    offer = SnapshotOffer(f"{STORE.deployment}/{STORE.group}/1/", home.directory.snapshot("1"), None)
-    ticket = server.admit(Admit(STORE.deployment, (), False, tls.certificate, tls.key, "holder", offer))
-    await holder.ask(replace(pull, source=replace(pull.source, ticket=ticket)))
-    server.revoke(STORE.deployment, "holder")
-    assert described(holder.directory.snapshot("1") / DATA) == described(data)
 
 
 async def test_a_stream_that_differs_is_not_continued(home: StoreHost, holder: StoreHost, third: StoreHost) -> None:

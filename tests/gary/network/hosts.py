@@ -109,29 +109,15 @@ class Agent:
         self._machine = machine
         self._process: subprocess.Popen[str] | None = None
 
-    def start(self, manager: Path | None = None, kept: Sequence[int] = (), installed: Path = REPOSITORY) -> None:
-        """Start the agent, importing ``gary`` from the directory ``installed``.
-
-        ``manager`` is a socket that imitates systemd's notify socket, and ``kept`` are descriptors from systemd's
-        store.
-        """
+    def start(self, installed: Path = REPOSITORY) -> None:
+        """Start the agent, importing ``gary`` from the directory ``installed``."""
         agent = [sys.executable, "-m", "tests.gary.network.agent", encoded(self.settings)]
-        environment = {
-            "PYTHONPATH": os.pathsep.join(
-                [str(installed), str(REPOSITORY), *sys.path]
-            ),  # it starts in another directory
-            "NOTIFY_SOCKET": str(manager or ""),
-            "LISTEN_FDNAMES": ":".join([self.settings.namespace] * len(kept)),
-        }
-        # As under systemd, the descriptors start at 3 and LISTEN_PID is the agent's own process id.
-        files = " ".join(f"{3 + place}<&{number}" for place, number in enumerate(kept))
-        command = ["bash", "-c", f'LISTEN_PID=$$ exec "$@" {files}', "bash", *agent]
+        path = os.pathsep.join([str(installed), str(REPOSITORY), *sys.path])  # It starts in another directory.
         self._process = subprocess.Popen(
-            self._machine.entering(command, environment),
+            self._machine.entering(agent, {"PYTHONPATH": path}),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            pass_fds=kept,
         )
 
     def stop(self) -> None:

@@ -119,15 +119,15 @@ def test_after_a_flush_of_the_hosts_firewall_new_connections_work_and_open_ones_
         assert sources(client, place.near, TO_NEAR) == {CLIENT}
 
 
-def test_connections_on_one_host_survive_an_upgrade_from_0_15_and_a_downgrade() -> None:
+def test_connections_on_one_host_survive_an_upgrade_from_0_17_and_a_downgrade() -> None:
     with site() as place, contextlib.ExitStack() as stack:
-        former = released("0.15.0").directory
+        former = released("0.17.0").directory
         assert place.entry.agent.apply(Wanted()) == ""
         client, connections = run_container(place.entry, CLIENT), []
-        for installed, seen in ((former, ROUTER), (REPOSITORY, CLIENT), (former, ROUTER), (REPOSITORY, CLIENT)):
+        for installed in (former, REPOSITORY, former, REPOSITORY):
             restart_agent(place, installed)
             assert all(map(carries, connections))
-            assert sources(client, place.near, TO_NEAR) == {seen}
+            assert sources(client, place.near, TO_NEAR) == {CLIENT}
             assert sources(client, place.near, NEAR) == {CLIENT}
             connections += [connect(stack, client, place.near, address) for address in (TO_NEAR, NEAR)]
 

@@ -20,7 +20,7 @@ from dnslib import RCODE, DNSRecord
 from gary.network.base import Client, Wanted, router_of
 from gary.network.dns.process import PROCESS_NAME
 from gary.network.testing import BLOG, SHOP, container, network
-from tests.gary.network.hosts import PATIENCE_S, REPOSITORY, Container, Host, Place, hosts
+from tests.gary.network.hosts import PATIENCE_S, REPOSITORY, Container, Host, hosts
 
 DB = container(SHOP, 2)
 NETWORK = replace(network(SHOP, 1), names=(("db", (DB,)),))
@@ -171,30 +171,6 @@ def test_an_upgrade_replaces_the_server_and_loses_no_query(site: Site, other_ins
     with site.host.resolver() as resolver:
         assert site.forwards(resolver, lambda: site.host.agent.answer_names(WANTED.networks))
     until(lambda: len(site.servers()) == 1)
-
-
-@pytest.mark.engine
-def test_an_upgrade_from_0_2_takes_the_sockets_from_systemd_with_the_queries_in_them(
-    site: Site, tmp_path: Path
-) -> None:
-    agent, (server,) = site.host.agent, site.servers()
-    agent.kill()
-    site.host.machine.run(["kill", str(server)])
-    until(lambda: not site.servers())
-    router = Place(site.host.machine.outside(Path("/run/netns/gary")), "0.0.0.0")
-    with (
-        router.listen(53) as tcp,
-        router.datagrams(53) as udp,
-        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager,
-        site.client.datagrams() as client_socket,
-    ):
-        manager.bind(str(tmp_path / "manager"))
-        manager.settimeout(PATIENCE_S)
-        client_socket.sendto(DNSRecord.question("db").pack(), SERVER)
-        agent.start(tmp_path / "manager", [tcp.fileno(), udp.fileno()])
-        agent.answer_names(WANTED.networks)
-        assert str(DNSRecord.parse(client_socket.recv(512)).rr[0].rdata) == DB
-        assert manager.recv(100) == b"FDSTOREREMOVE=1\nFDNAME=gary"
 
 
 @pytest.mark.engine

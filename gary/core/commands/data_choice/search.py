@@ -17,7 +17,7 @@ from gary.core.commands.mounts.existing_data import can_run, replicas_by_service
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import SALT_SIZE_BYTES, PathSearchResult
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.commands.volume_names import splits_of
 from gary.core.deployments.data.data_mounts import place_of
 from gary.core.deployments.documents.state import State
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
 ANSWER_WAIT_S: Final = 12.0
 EXPORT_WAIT_S: Final = 15.0
-_SINCE: Final = (0, 17)
 
 
 async def choose_data(
@@ -172,8 +171,7 @@ class _Search:
         }
         for node, reply in (await ask_each(here, nodes, ops.SEARCH_DATA, arguments, ANSWER_WAIT_S)).items():
             if isinstance(reply, CommandError):
-                version = older_version(here, node, reply, _SINCE)
-                self._errors[node] = f"it runs Gary {version} and must be upgraded" if version else reply.message
+                self._errors[node] = reply.message
             elif reply.get("is_busy"):
                 raise _still_exporting(self._application)
             else:

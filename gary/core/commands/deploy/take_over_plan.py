@@ -100,8 +100,6 @@ def plan_take_over(
         _check_nothing_runs(spec, found, hosts)
         plan.notes.append(f"Gary already runs {spec.name}, so there is nothing to take over")
         return spec, None
-    if search.outdated:
-        refuse(spec, f"Gary is too old on {hosts.named(search.outdated)}", "upgrade Gary there, and try again")
     node = _choose_host(spec, found, search, hosts)
     if any(container.is_in_stack for container in found[node]):
         hint = f"run '{shell_command('docker stack rm {}', spec.name)}', and then deploy without --take-over"

@@ -20,10 +20,7 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
     if trust is None:
         return
     if trust.is_refused:
-        why = (
-            "the root CA was probably rotated while this node was down, and the old one is no longer trusted; or the "
-            "clock of a peer with Gary 0.16 or older is off by days, so compare 'date' first"
-        )
+        why = "the root CA was probably rotated while this node was down, and the old one is no longer trusted"
         yield Finding("certificate", Severity.PROBLEM, "peers reject this node's certificate", why, _REINVITE)
     elif not trust.is_present:
         why = "peers will reject the certificate once the old root CA is no longer trusted"

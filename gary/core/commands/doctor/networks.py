@@ -43,7 +43,7 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
         )
     if low_mtu:
         what = f"packets of {probe.mtu} bytes are lost on the way to {listed([path.peer for path in low_mtu])}"
-        why = "large packets stall connections until Gary lowers the MTU, which needs Gary 0.15 on both hosts"
+        why = "large packets stall connections until Gary lowers the MTU"
         yield Finding("tunnel", Severity.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in low_mtu)))
     if probe.failure:
         why, remedy = "a blocked tunnel port would go unnoticed", "fix what the 'network' check reports, and try again"

@@ -10,10 +10,8 @@ from gary import operations as ops
 from gary.core.backups.job import Job
 from gary.core.commands.command import Command, Json
 from gary.core.commands.container_streams import find_replica, running_container
-from gary.core.commands.drill_data.measuring import MEASURES_SINCE
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.peers import older_version
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import RunCheck
 from gary.errors import CommandError, ErrorCode
@@ -90,14 +88,12 @@ def _counts(output: str) -> list[str]:
 
 
 async def outcome_of(here: CommandedNode, check: Check, deployment: Deployment, timeout_s: float) -> Outcome:
-    replica = None
     try:
         replica = find_replica(here, deployment, check.service)
         arguments = {"deployment": deployment.id, "slot": replica.slot, "command": check.command}
         return Outcome(str((await here.tasks.call(replica.node, ops.RUN_CHECK, arguments, timeout_s)).get("output")))
     except CommandError as error:
-        version = replica and older_version(here, replica.node, error, MEASURES_SINCE)
-        return Outcome(error=f"its host runs Gary {version}" if version else error.message)
+        return Outcome(error=error.message)
 
 
 async def run(here: CommandedNode, command: Command, deployment: Deployment) -> Json:

@@ -12,7 +12,7 @@ from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.commands.command import Command, Json
 from gary.core.commands.drill_data.sources import DrillSource, find_data, slots_with_data
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.deployments.deployment import Deployment
 from gary.core.replication.operations import SnapshotHold
 from gary.data.base import DataKind, DataMount, FoundData
@@ -21,7 +21,6 @@ from gary.identity import Slot, slot_order
 from gary.spec import PartKind
 
 MEASURE_S_MAX = 120.0
-MEASURES_SINCE = (0, 17)
 
 
 class Size(NamedTuple):
@@ -73,8 +72,7 @@ async def measure_everywhere(here: CommandedNode, deployment: Deployment) -> Mea
         if reply is None:
             measured.failures[slot] = f"{name} is down"
         elif isinstance(reply, CommandError):
-            version = older_version(here, node, reply, MEASURES_SINCE)
-            measured.failures[slot] = f"{name} runs Gary {version}" if version else f"{name}: {reply.message}"
+            measured.failures[slot] = f"{name}: {reply.message}"
         elif (sizes := _sizes_in(reply)) is None:
             measured.failures[slot] = f"{name} sent an invalid response"
         else:

@@ -105,9 +105,8 @@ def _add_reply(
 ) -> None:
     """Add the reply of one node to ``found``. Raises ``SpecError``."""
     imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
-    # Gary 0.2 sends neither field.
-    lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
-    shared = _STRINGS(reply.get("shared", []), "shared")
+    lacking, used = _FLAGS(reply.get("lacking"), "lacking"), _FLAGS(reply.get("used"), "used")
+    shared = _STRINGS(reply.get("shared"), "shared")
     paths = [mount.beside or mount.source for mount in searched]
     for path, mount, imprint in zip(paths, searched, imprints, strict=False):
         if imprint:
@@ -158,7 +157,7 @@ class Searches:
         with rejecting_invalid_arguments():
             id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
             asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
-            expected = _STRINGS(given.get("expected", []), "expected")  # Gary 0.14 sends none.
+            expected = _STRINGS(given.get("expected"), "expected")
         # An exact limit would let the node measure the size of a file.
         sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
         homes = _homes_of_removed(here, id)
@@ -195,10 +194,7 @@ class Searches:
 
 
 def _told(imprint: str, salt: str, expected: str, known: Collection[str]) -> str:
-    """Return what a reply says about a path with the content hash ``imprint``.
-
-    Gary 0.14 takes ``OTHER`` for a hash that differs from its own, and so for data that it must not replace.
-    """
+    """Return what a reply says about a path with the content hash ``imprint``."""
     if not _is_hash(imprint) or imprint in known:
         return "" if imprint == HIDDEN else imprint
     if salted_hash(salt, imprint) == expected:

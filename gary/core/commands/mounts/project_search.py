@@ -12,7 +12,7 @@ from typing import Any, Final
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import SurveyEngine
 from gary.core.path_search import salted_hash
@@ -28,7 +28,6 @@ from gary.transfer.image_identity import source_of
 ANSWER_WAIT_S: Final = 5.0
 REPORTED_MAX: Final = 512
 """The most containers, and the most volumes, in a reply. Those of the project itself come first."""
-SINCE: Final = (0, 16)
 _SALT_SIZE_BYTES: Final = 16
 
 
@@ -36,12 +35,11 @@ _SALT_SIZE_BYTES: Final = 16
 class ProjectSearch:
     """``found`` has what each host has reported. ``unasked`` says why each of the other hosts has not.
 
-    ``outdated`` are those of them whose Gary is too old, and ``declining`` the hosts that report nothing on purpose.
+    ``declining`` are the hosts that report nothing on purpose.
     """
 
     found: dict[NodeId, EngineSurvey] = field(default_factory=dict)
     unasked: dict[NodeId, str] = field(default_factory=dict)
-    outdated: list[NodeId] = field(default_factory=list)
     declining: list[NodeId] = field(default_factory=list)
 
     def containers(self) -> Iterator[tuple[NodeId, OtherContainer]]:
@@ -60,9 +58,7 @@ async def search_project(here: CommandedNode, id: DeploymentId, spec: Spec) -> P
     replies = await ask_each(here, sorted({*cluster.alive, here.node}), ops.SEARCH_PROJECT, arguments, ANSWER_WAIT_S)
     for node, reply in replies.items():
         if isinstance(reply, CommandError):
-            version = older_version(here, node, reply, SINCE)
-            search.unasked[node] = f"Gary {version} cannot search" if version else reply.message
-            search.outdated += [node] if version else []
+            search.unasked[node] = reply.message
         elif reply.get("declines") is True:
             search.declining.append(node)
         else:

@@ -10,7 +10,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, may_be_held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.commands.replication.export_plan import Export, LeftCopy, Undecided, decode_copy, plan_export
 from gary.core.failover.records import encode_record
 from gary.core.messaging.rpc import WINDOW
@@ -23,7 +23,6 @@ ANSWER_WAIT_S = 15.0
 REMOVAL_WAIT_S = 300.0
 POLL_S = 0.5
 PROGRESS_S = 5.0
-_SINCE = (0, 16)
 
 
 @dataclass(slots=True)
@@ -97,8 +96,7 @@ async def announce_ends(here: CommandedNode, name: str) -> None:
         arguments = {"id": here.enrolment.id_of(name), "records": {group: encode_record(record)}}
         behind = [node for node, copy in copies.items() if record.is_ended and not copy.record.is_ended]
         for node, reply in (await ask_each(here, behind, ops.END_LEFT_GROUPS, arguments, ANSWER_WAIT_S)).items():
-            # A deploy never chooses the data of an older node.
-            if isinstance(reply, CommandError) and not older_version(here, node, reply, (0, 17)):
+            if isinstance(reply, CommandError):
                 message = f"cannot tell {here.cluster.display_name(node)} that its copy is outdated: {reply.message}"
                 raise CommandError(ErrorCode.UNAVAILABLE, message, "run the command again")
 
@@ -150,8 +148,6 @@ def _collect(here: CommandedNode, replies: Mapping[NodeId, Json | CommandError])
     survey = _Survey(silent=dict.fromkeys(here.cluster.away(), "is unreachable"))
     for node, reply in replies.items():
         match reply:
-            case CommandError() if version := older_version(here, node, reply, _SINCE):
-                survey.silent[node] = f"runs Gary {version} and must be upgraded"
             case CommandError():
                 survey.silent[node] = f"has not answered ({reply.message})"
             case {"groups": dict(groups), "owners": dict(owners), "since": int(since), "turn": int(turn)}:

@@ -226,7 +226,7 @@ class Freezer:
     # Exiting
 
     def begin_exit(self) -> None:
-        """Thaw the containers that the fence alone holds back, because an older agent would leave them frozen."""
+        """Thaw the containers that the fence alone holds back, because no agent may follow to thaw them."""
         self._is_exiting = True
         if self._runs:
             self._node.evaluate(self._id)

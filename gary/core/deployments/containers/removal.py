@@ -4,9 +4,8 @@ A member updates its promise on a slot once the slot's container has exited. A c
 happened for all its dependents that are being stopped too. Until then it keeps its promise, and so its traffic. A
 promise counts only while its node is up and advertises the document, and for a limited time.
 
-After a removal, the member withdraws the promise at the exit. Gary 0.2 and older stop all containers at once, withdraw
-nothing and then drop the document. After a stop, the member withdraws the promise before the stop signal, as for any
-scale-down, and gives it the reason ``STOPPED`` at the exit. Gary 0.14 never does that, so it is awaited to the limit.
+After a removal, the member withdraws the promise at the exit. After a stop, the member withdraws the promise before the
+stop signal, as for any scale-down, and gives it the reason ``STOPPED`` at the exit.
 """
 
 from __future__ import annotations
