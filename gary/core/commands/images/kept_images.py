@@ -56,7 +56,7 @@ async def _identify(here: CommandedNode, service: Service, running: RunningImage
     except CommandError as error:
         found = IoFailure(error.message)
     if isinstance(found, IoFailure):
-        hint = f"check that {host} is up and runs Gary; nothing was deployed"
+        hint = f"check that {host} is up; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, f"{prefix}: {host}: {found.reason}", hint)
     if found is None:
         message = f"{prefix}: the engine on {host} no longer has all of the image {running.id[:19]}"
