@@ -203,7 +203,6 @@ ADMIT = Operation("admit", {_MANAGE: "operators:admit"}, "POST /v1/operators", F
 _GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
 GRANT = Operation("grant", {_ADMIN: "operators:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)
 _TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None))
-# An older node refuses this one. In the one above, it would ignore the terms and grant everything.
 GRANT_ROLE = Operation("grant_role", {_ADMIN: "operators:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS)
 GRANT_CLUSTER = Operation(
     "grant_cluster",
@@ -286,7 +285,7 @@ _LOGS: tuple[Field, ...] = (
 _LOGS += (Field("since", timestamp, None), Field("until", timestamp, None), Field("timestamps", flag, False))
 LOGS = Operation("logs", {_VIEW: "logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK)
 LOCAL_LOGS = Operation("local_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
-# An older node refuses these. In the two above, it would ignore ``previous``, ``since`` and ``until``.
+# Gary 0.17 sends these in place of the two above, if it has ``previous``, ``since`` or ``until``.
 FILTERED_LOGS = Operation("filtered_logs", {DEPLOYMENT_KEYS: "logs:logs"}, "", *_LOGS)
 PREVIOUS_LOGS = Operation("previous_logs", {DEPLOYMENT_KEYS: "previous_logs:of_all"}, "", *_LOGS)
 LOCAL_FILTERED_LOGS = Operation("local_filtered_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
@@ -297,7 +296,8 @@ LOCAL_FILTERED_PREVIOUS_LOGS = Operation("local_filtered_previous_logs", {_MEMBE
 
 _USE_DATA = Field("use_data", strings, None)
 _NEW_DATA = Field("new_data", flag, False)
-_CHANGE = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
+_NO_WAY_BACK = Field("no_way_back", flag, False)  # Only Gary 0.17 acts on it.
+_CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _NO_WAY_BACK, _CREDENTIAL)
 DEPLOY = Operation(
     "deploy",
     {_DEPLOY | _CLUSTER_DEPLOY: "deployments:deploy"},

@@ -21,7 +21,6 @@ from gary.core.node_profile import Profile, encode_profile
 from gary.core.reservations import HeldDeployment, Reservations
 from gary.core.retained_data import RetainedData
 from gary.core.trust.state import TrustState
-from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity
 from gary.spec import Service
@@ -93,7 +92,6 @@ class Advertising:
         deployments: Mapping[DeploymentId, HeldDeployment],
         publish: Callable[[Advertisement], None],
         clock: Clock,
-        upgrade: Upgrade,
         retained_data: RetainedData,
         conditions: Conditions,
         host_epoch: int = 0,
@@ -112,7 +110,6 @@ class Advertising:
         self._clock = clock
         self._has_unmoved = has_unmoved
         self._drain_timer = 0
-        self._upgrade = upgrade
         self._retained_data = retained_data
         self._node = node
         self._key = key
@@ -216,7 +213,7 @@ class Advertising:
             version=self._settings.version,
             vouches=not self._standing.lacks_secret,
             reads=formats.READS,
-            settled=self._upgrade.settled,
+            settled=formats.FLOOR,
             keeps=self._retained_data.deployments[:KEEPS_MAX],
             tunnel_port=self._settings.tunnel_port,
             host_epoch=self.host_epoch,

@@ -132,7 +132,6 @@ class Agent:
         here.trust.start()
         here.follow_receivers(read_notices(self._stored.records[Table.NODE]))
         self._original.start()
-        here.write_upgrade()
         if not self._full_disk.reason:
             self._gossip.take(here.swim.start(now, self._seeds))
         if here.advertising.only_votes:  # On other nodes, the engine's first answer does this.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from gary import formats
 from gary.core.stored.stored_records import (
     drop_peer,
     has_trust_state,
@@ -15,6 +16,7 @@ from gary.core.stored.stored_records import (
     put_ids,
     put_peer,
     put_seed,
+    put_settled,
     read_expelled,
     read_host_boot,
     read_node,
@@ -26,7 +28,7 @@ from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of
 from gary.core.trust.ledger_entries import expels
 from gary.errors import StorageFailed
 from gary.identity import NodeId
-from gary.storage.base import DeleteRecord, Stored, Table, Write
+from gary.storage.base import DeleteRecord, Need, Stored, Table, Write
 from gossip import Peer
 
 CLUSTER_ID_SIZE_BYTES = 16
@@ -75,7 +77,8 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
     """Return the node's identity for this start, and the writes that must be on disk before it contacts any peer.
 
     An unreadable record counts as missing: the node then gets a new identity, and its peers treat it as a new node.
-    ``boot_id`` changes each time the host boots, and is empty if unknown.
+    ``boot_id`` changes each time the host boots, and is empty if unknown. The writes also lock out the releases that
+    cannot read what this one stores.
     """
     node = read_node(stored.records[Table.NODE])
     is_known = len(node.seed) == SEED_SIZE_BYTES and 0 < node.epoch < EPOCH_MAX
@@ -102,6 +105,8 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
         *([put_host_boot(boot_id, host_epoch, epoch)] if boot_id else []),
         *put_cluster(cluster, secret),
         put_ids((own, *former)),
+        put_settled(formats.FLOOR),
+        Need(formats.FLOOR),
         *([put_expelled(own)] if was_expelled else []),
         *([] if is_founded else [DeleteRecord(Table.TRUST, name) for name in sorted(trust)]),
     ]

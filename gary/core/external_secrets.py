@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
-from gary import formats
 from gary.core.clock import Clock, DelayedCall
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
@@ -25,7 +24,6 @@ from gary.core.key_access import KeyAccess
 from gary.core.messaging.outbox import Outbox
 from gary.core.networks.shared_networks import request_access
 from gary.core.stored.enrolment import Enrolment
-from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec.external import PREFIX, external_files
 
@@ -42,7 +40,6 @@ class ExternalSecrets:
         self,
         node: NodeId,
         clock: Clock,
-        upgrade: Upgrade,
         key_access: KeyAccess,
         cluster: Cluster,
         enrolment: Enrolment,
@@ -51,7 +48,6 @@ class ExternalSecrets:
         evaluate: Callable[[DeploymentId], None],
     ) -> None:
         self._node = node
-        self._upgrade = upgrade
         self._key_access = key_access
         self._cluster = cluster
         self._enrolment = enrolment
@@ -65,12 +61,12 @@ class ExternalSecrets:
         self._next_ask = DelayedCall(clock, ASK_AGAIN_S, self._ask_for_missing)
 
     def access(self, secret: Document) -> SecretAccess:
-        """Return who may use the secret. No key counts as lost while a node may be too old to use a token."""
+        """Return who may use the secret."""
         state = secret.state
         granted = {key for instance, key in state.grants if instance in state.instances}
         granted |= self._key_access.all_cluster_deployers()
         may_use = self._key_access.may_deploy
-        lost = (key for key in granted if not may_use(key, state) and self._upgrade.settled >= formats.SECRET_TOKENS)
+        lost = (key for key in granted if not may_use(key, state))
         seeds = [fact.value for (kind, _), fact in secret.facts.items() if kind == SEEDS]
         return SecretAccess(state, seeds, frozenset(lost), may_use)
 

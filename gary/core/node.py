@@ -65,7 +65,6 @@ from gary.core.trust.join_request import Approval
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
-from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
@@ -149,7 +148,6 @@ class Node:
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
         self.data_uses = DataUses(stored.records[Table.DEPLOYMENT])
         self.directories = KnownDirectories(stored.records[Table.DEPLOYMENT], self.persist)
-        self.upgrade = Upgrade(stored, is_founded=boot.is_founded)
         self.swim = Swim(
             node=boot.node,
             address=address,
@@ -198,7 +196,6 @@ class Node:
             self.deployments,
             self._advertise,
             self.clock,
-            self.upgrade,
             self.retained_data,
             self.conditions,
             boot.host_epoch,
@@ -232,7 +229,6 @@ class Node:
         self.secrets = ExternalSecrets(
             self.node,
             self.clock,
-            self.upgrade,
             self.key_access,
             self.cluster,
             self.enrolment,
@@ -340,8 +336,6 @@ class Node:
         self.trust.complete_join(issuer, tls_key, approval, entered, refused)
         if is_another:
             self.losses.hosts.clear()
-            self.upgrade.join()
-            self.write_upgrade()
 
     def join_error(self) -> CommandError | None:
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
@@ -362,27 +356,6 @@ class Node:
             "deploy them again"
         )
         return CommandError(ErrorCode.REFUSED, message, hint)
-
-    # Upgrades of the data format
-
-    def settle(self, format: int) -> None:
-        """Record that an operator has finished the cluster's upgrade to the data format ``format``."""
-        if self.upgrade.hear(format):
-            settled = self.upgrade.settled
-            older = formats.last_version_without(settled)
-            message = f"the upgrade to data format {settled} is finished: nodes cannot be downgraded to Gary {older}"
-            self.events.tell("upgrade", message)
-            self.write_upgrade()
-            self.trust.ledger_sync.erase()
-            self.advertising.publish()
-            self.evaluate_all()
-
-    def write_upgrade(self) -> None:
-        """Write the progress of the cluster's upgrade to disk, if it has changed."""
-        held = max((deployment.state.format for deployment in self.deployments.values()), default=formats.FIRST)
-        writes = self.upgrade.writes(held)
-        if writes:
-            self.persist(writes)
 
     def report_unsupported_format(self, deployment: DeploymentId, format: int) -> None:
         """Log a rate-limited event that this Gary version is too old to read a deployment's data format."""
@@ -661,7 +634,6 @@ class Node:
         data = self.retained_data.remember(deployment, homes)
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
         self._forget_directories(deployment)
-        self.write_upgrade()
         self.advertising.publish()
         self.orphans.look_soon()
 

@@ -7,7 +7,7 @@ spec or raises ``SpecError``. ``to_json`` and ``from_json`` do the same for the 
 
 The nodes of one deployment may run different versions of Gary. So the format grows only by new service keys or
 top-level keys, each with a default that keeps the earlier behaviour. An older version preserves the keys that it cannot
-read (``unread``), and ``needed_format`` returns the format that a node needs to read all of them.
+read (``unread``).
 """
 
 from gary.image_pins import Origin, Pin, Variant
@@ -24,7 +24,6 @@ from gary.spec.codec import (
     to_json,
 )
 from gary.spec.files import File, FileKind, Payload
-from gary.spec.formats import needed_format, needs, within
 from gary.spec.host_data import has_home, is_choosy, sharing, sources
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
 from gary.spec.model import (
@@ -122,8 +121,6 @@ __all__ = [
     "has_home",
     "has_template",
     "is_choosy",
-    "needed_format",
-    "needs",
     "needs_network",
     "on_host",
     "pin_from_json",
@@ -135,5 +132,4 @@ __all__ = [
     "sources",
     "to_json",
     "with_restarts_of",
-    "within",
 ]

@@ -91,7 +91,6 @@ class Member:
     observed_by: frozenset[NodeId] = frozenset()
     is_well: bool = True
     older: frozenset[NodeId] = frozenset()
-    settled: int = formats.FIRST
     occupied: tuple[IPv4Network, ...] = ()
     now: float = 100.0
     writers: dict[int, str] = field(default_factory=dict)
@@ -112,7 +111,7 @@ class Member:
         self.clock, self.events, self.outbox = _Clock(self), _Events(self), _Outbox(self)
         self.conditions = Conditions(Clock(lambda effects: None, lambda: 1), lambda: None)
         self.cluster, self.engines = _Cluster(self), _Engines(self)
-        self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
+        self.advertising = _Advertising(self)
         self.retained_data = RetainedData({})
         self.moves = SimpleNamespace(holds_volumes=lambda id: False)
         self.questions = SimpleNamespace(ask=lambda *_: None)
@@ -132,7 +131,7 @@ class Member:
         self.addresses = SimpleNamespace(look_soon=lambda id: None, is_handing_over=lambda id: False)
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)
-        self.secrets = SimpleNamespace(look_soon=lambda deployment: None)
+        self.secrets = self.backups = SimpleNamespace(look_soon=lambda deployment: None)
         self.key_access = SimpleNamespace(banned_in=lambda state: [], is_needed_by_drill=lambda state: False)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
@@ -279,6 +278,9 @@ class _Cluster(_Collaborator):
         assert all(one.mode is not Mode.GLOBAL for one in state.services.values())
         return ClusterView(self._member.node, self.alive)
 
+    def refused_members(self, state: State) -> frozenset[NodeId]:
+        return frozenset()
+
     def responsible(self, deployment: DeploymentId) -> tuple[NodeId, ...]:
         return tuple(self.alive)
 
@@ -292,7 +294,7 @@ class _Cluster(_Collaborator):
         return self._member.observed_by
 
     def reads(self, node: NodeId) -> int:
-        return formats.FIRST if node in self._member.older else max(formats.READS, self._member.settled)
+        return formats.FIRST if node in self._member.older else formats.READS
 
     def display_name(self, node: NodeId) -> str:
         return node[-2:]
@@ -407,19 +409,12 @@ class _Advertising(_Collaborator):
         return room(self._member.node, accepting=not self._member.is_draining)
 
 
-class _Upgrade(_Collaborator):
-    needs = staticmethod(lambda format: ())
-
-    @property
-    def settled(self) -> int:
-        return self._member.settled
-
-
 def group(*nodes: NodeId) -> dict[NodeId, Member]:
     """Return members that share one document and run one slot each."""
     members = {node: Member(node, list(nodes)) for node in nodes}
     founder = members[nodes[0]]
     founder.write(lambda draft: draft.deploy(G1, spec(service(replicas=len(nodes)), resilience=1)))
+    founder.write(lambda draft: draft.raise_format(formats.FLOOR))
     for member in members.values():
         founder.write(lambda draft, node=member.node: draft.invite(node))  # type: ignore[misc]
     founder.flush()

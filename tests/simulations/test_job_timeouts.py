@@ -109,7 +109,6 @@ def test_there_is_no_limit_by_default_and_a_new_one_ends_the_run_in_progress() -
     assert (job.runs_after(5.0), job.result()) == (False, ("failed", REASON))
 
 
-def test_only_a_timeout_needs_format_7_and_only_a_job_may_have_one() -> None:
-    assert [specs.needed_format(spec(SCHEDULED.replace("30s", limit))) for limit in ("0", "1h")] == [6, 7]
+def test_only_a_job_may_have_a_timeout() -> None:
     with pytest.raises(ComposeErrors, match="only a job can have a timeout"):
         spec("x-gary: {timeout: 30s}")

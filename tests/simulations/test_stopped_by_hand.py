@@ -10,7 +10,7 @@ from gary.cli.output.replica_table import problem_lines
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health
 from gary.runtime.memory import Behaviour
-from gary.spec import changes, fingerprint, needed_format, within
+from gary.spec import changes, fingerprint
 from simulations.host import Host
 from tests.simulations.support import growth
 from tests.simulations.test_fenced_services import World
@@ -170,9 +170,8 @@ def test_a_replicated_home_keeps_its_stopped_container_until_its_host_dies() -> 
     assert (world.serving(), world.present, world.safely.violations) == ([new], (), [])
 
 
-def test_unless_stopped_needs_no_new_container_and_no_later_format() -> None:
+def test_unless_stopped_needs_no_new_container() -> None:
     texts = (f"{{name: shop, services: {{web: {{{web}}}}}}}" for web in ("image: web", UNLESS_STOPPED))
     old, new = (load(None, {}, text=text) for text in texts)
     assert fingerprint(old.services[0]) == fingerprint(new.services[0])
-    assert needed_format(within(new, 1)) == needed_format(within(old, 1))
     assert [change.detail for change in changes(old, new)] == ["restart unless-stopped no -> yes"]

@@ -21,8 +21,6 @@ GRANTORS = 3
 CREATE_S_MAX = 90.0
 LOCK_S = CREATE_S_MAX + (GRANTORS + 1) * REQUEST_TIMEOUT_S
 WAIT_S_MAX = 600.0
-_FORMAT = 7
-"""Nodes that read this format answer ``lock_repository_creation``."""
 
 
 class CreationLock:
@@ -46,8 +44,7 @@ async def create_repository(here: BackupNode, job: Job, access: Access) -> None:
     asked: set[NodeId] = set()
 
     async def is_granted() -> bool:
-        able = (node for node in {here.node, *here.cluster.alive} if here.cluster.reads(node) >= _FORMAT)
-        for node in sorted(able)[:GRANTORS]:
+        for node in sorted({here.node, *here.cluster.alive})[:GRANTORS]:
             asked.add(node)
             if (await job.request(node, ops.LOCK_REPOSITORY_CREATION, {"job": job.id})).get("granted") is not True:
                 return False

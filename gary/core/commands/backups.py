@@ -10,7 +10,6 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from gary import formats
 from gary import operations as ops
 from gary import spec as specs
 from gary.core.backups import catalog
@@ -206,12 +205,6 @@ def _settings(here: CommandedNode, command: Command, name: str, deployment: Depl
 
 def _check_restorable(here: CommandedNode, name: str, deployment: Deployment | None) -> None:
     check_not_expelled(here)
-    older = [] if deployment is None else deployment.unable_to_read(formats.BACKUPS)
-    is_in_format = deployment is not None and deployment.state.format >= formats.BACKUPS
-    if older or not (is_in_format or here.upgrade.settled >= formats.BACKUPS):
-        message = f"cannot restore {name}: the upgrade from Gary {formats.last_version_without(formats.BACKUPS)}"
-        hint = "upgrade all nodes, then run 'gary upgrade --finish'"
-        raise CommandError(ErrorCode.REFUSED, f"{message} is not finished", hint)
     if deployment is not None and (moves := deployment.state.data_moves.unanswered):
         hint = f"wait for it, or run: {shell_command('gary move {}/{} --cancel', name, moves[0].slots[0])}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot restore {name}: {moves[0].slots[0]} is being moved", hint)

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, deployment_name
 from gary.core.commands.deployment_lookup import held
@@ -25,7 +24,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
 from gary.operations import Caller
 from gary.roles import Role
-from gary.runtime.base import is_helper_volume, volume_names
+from gary.runtime.base import volume_names
 from gary.shell_commands import shell_command
 from gary.spec import Backup, File, Payload, RuntimeName, Service, Spec, SpecError, from_json
 from gary.spec.domains import domains_in
@@ -96,7 +95,7 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
             raise CommandError(ErrorCode.REFUSED, f"cannot restore {spec.name}: {reason}", hint)
     else:
         return spec
-    return _marked(state, spec, may_mark=here.upgrade.settled >= formats.CONFINEMENT)
+    return _marked(state, spec)
 
 
 def added_shared(old: Spec | None, new: Spec) -> list[str]:
@@ -127,7 +126,7 @@ def _has_had_deployer(here: CommandedNode, state: State) -> bool:
     return state.spec is not None and Role.DEPLOY in roles
 
 
-def _marked(state: State, spec: Spec, *, may_mark: bool) -> Spec:
+def _marked(state: State, spec: Spec) -> Spec:
     """Mark each service whose mounts or ports have changed. The others keep the marks that they have now."""
     approved = {
         name
@@ -137,7 +136,7 @@ def _marked(state: State, spec: Spec, *, may_mark: bool) -> Spec:
 
     def marked(service: Service) -> Service:
         old = state.services.get(service.name, Service(service.name))
-        if not may_mark or (old.mounts, old.ports, old.ingress) == (service.mounts, service.ports, service.ingress):
+        if (old.mounts, old.ports, old.ingress) == (service.mounts, service.ports, service.ingress):
             return replace(service, is_confined=old.is_confined, approved_volumes=old.approved_volumes)
         return replace(service, is_confined=True, approved_volumes=tuple(sorted(approved)))
 
@@ -177,8 +176,6 @@ def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: 
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
     yield from (f"it adds the domain {name}" for name in sorted(_domains(spec) - _domains(old)))
-    if here.upgrade.settled < formats.CONFINEMENT:
-        yield from _ambiguous_volumes(old, spec)
 
 
 def _host_access(application: str, service: Service) -> str:
@@ -265,14 +262,6 @@ def _ports_of_agents(here: CommandedNode, old: Spec, spec: Spec) -> Iterator[str
 
 def _domains(spec: Spec) -> set[str]:
     return domains_in(label for service in spec.services for label in (*service.labels, *service.service_labels))
-
-
-def _ambiguous_volumes(old: Spec, spec: Spec) -> Iterator[str]:
-    """Older hosts do not check owners, and ``a_b_c`` is the volume ``b_c`` of ``a``, and also ``c`` of ``a_b``."""
-    known = {name for service in old.services for name in volume_names(spec.name, service)}
-    for name in (name for service in spec.services for name in volume_names(spec.name, service)):
-        if name not in known and (name.count("_") > 1 or is_helper_volume(name)):
-            yield f"the new volume {name} could belong to another application, until 'gary upgrade --finish'"
 
 
 def _unpinned(state: State, services: Iterable[Service]) -> Iterator[str]:

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from gary import formats
 from gary import operations as ops
 from gary import spec as specs
 from gary.core.commands import networks, restored_specs, updates
@@ -51,13 +50,12 @@ from gary.core.deployments.data.missing_mount_directories import without_used_di
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
-from gary.core.tasks import TimedOut, wait_for
+from gary.core.tasks import TimedOut
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, Slot, next_clock, service_of
@@ -86,7 +84,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     command = await with_external_secrets(here, command, parse_spec(command, granted))
     if (drill := _drill_to_deploy(here, command, granted)) is not None:
         return await _deploy_to_drill(here, command, drill)
-    spec, is_restore = _spec(here, command, granted), command.operation is ops.RESTORE
+    spec, is_restore = _spec(command, granted), command.operation is ops.RESTORE
     id, spec = here.enrolment.id_of(spec.name), without_hostnames(spec)
     # A restore is not refused. While the original still has the address, the restored application waits for it.
     if not is_restore and any(each.floating_addresses for each in spec.services):
@@ -154,7 +152,7 @@ async def _deploy_to_drill(here: CommandedNode, command: Command, deployment: De
     return await _write(here, deployment, with_carried_over(here, deployment.state, spec), command, seeding)
 
 
-def _spec(here: CommandedNode, command: Command, deployment: Deployment | None = None) -> Spec:
+def _spec(command: Command, deployment: Deployment | None = None) -> Spec:
     spec = parse_spec(command, deployment)
     for network in spec.networks:
         if network.external_name and not network.key and not command.has_flag("dry_run"):
@@ -162,7 +160,7 @@ def _spec(here: CommandedNode, command: Command, deployment: Deployment | None =
             hint = f"use 'gary deploy', or get the key from /v1/deployments/{network.external_name}/network"
             raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
     _check_values_included(spec)
-    return specs.within(spec, here.upgrade.settled)
+    return spec
 
 
 def _check_values_included(spec: Spec) -> None:
@@ -261,7 +259,6 @@ async def _create(
 ) -> Json:
     """Create a new deployment, with this node as its first member."""
     spec = await permitted(here, command, None, spec)
-    _check_downgrade_possible(here, spec, formats.FIRST, command)
     planned = _planned(here, id, None, spec)
     planned["warnings"] = _warnings(here, spec, None, command, seeding)
     planned["notes"] += _notes_on_unreachable_data(here, id)
@@ -353,13 +350,11 @@ def first_document(
         draft.remove(instance, is_second_hand=True)
     earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
-    if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
-        draft.raise_format(format)
-    add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
+    add_generation(draft, State(), here.cluster.view(State()), generation, spec, _cause(here, command))
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
-    set_hostnames(State(format=format), here.node, hostnames, draft)
+    set_hostnames(State(), here.node, hostnames, draft)
     if take_over is not None:
         take_over.record(generation, spec, draft)
     if operator is not None:
@@ -392,11 +387,6 @@ def _cause(here: CommandedNode, command: Command) -> Cause:
 
 async def change(here: CommandedNode, deployment: Deployment, spec: Spec, command: Command, plan: Json) -> Json:
     """Save a ``spec`` that was derived from the deployment's own. ``plan`` is added to the answer."""
-    if deployment.pending_deploy is not None:
-        name, verb = deployment.name, "roll back" if command.operation is ops.ROLLBACK else command.operation.name
-        message = f"cannot {verb} {name}: that would discard a deploy that is waiting for nodes to be upgraded"
-        hint = f"'{shell_command('gary status {}', name)}' lists the nodes to upgrade"
-        raise CommandError(ErrorCode.CONFLICT, message, hint)
     return await _write(here, deployment, spec, command, MountPlan(), plan)
 
 
@@ -421,7 +411,6 @@ async def _write(
     planned["warnings"] = [*planned.get("warnings", ()), *_warnings(here, spec, state, command, seeding)]
     planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
     _add_mount_notes(seeding, planned)
-    _check_downgrade_possible(here, spec, state.format, command)
     _plan_replication(here, state, spec, command, planned, seeding)
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
@@ -434,18 +423,6 @@ async def _write(
     check_not_expelled(here)
     clock = clock_for(command.operation.name, state, here.clock.wall_s())
     generation = Generation(state.effective.instance, clock, here.node)
-    unable = deployment.unable_to_read(specs.needed_format(spec))
-    if unable:
-        names = sorted(map(here.cluster.display_name, unable))
-        if pinned := sorted({*seeding.homes, *(each.name for each in seeding.locations)}):
-            message = (
-                f"cannot pin {listed(pinned)} to the hosts that have their data: Gary is too old on {listed(names)}"
-            )
-            raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
-        answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
-        command.responder.has_acted = True
-        await wait_for(deployment.defer, PendingDeploy(generation, spec))
-        return answer
     draft = deployment.document.draft()
     named = command.arguments.get("services") or state.services
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named)
@@ -480,18 +457,6 @@ async def _within_role(here: CommandedNode, command: Command, deployment: Deploy
     if deployment is not None and command.operator:  # A key that creates an application has a grant for the cluster.
         await shared_grants.check_added(here, command, deployment, spec)
     return spec
-
-
-def _check_downgrade_possible(here: CommandedNode, spec: Spec, format: int, command: Command) -> None:
-    """Raise ``CommandError`` if ``spec`` would prevent a downgrade of Gary, unless ``--no-way-back`` was given."""
-    usable = max(format, here.upgrade.settled)
-    if specs.needed_format(spec) <= usable or command.has_flag("no_way_back"):
-        return
-    entries, older = ", ".join(specs.needs(spec, usable)), formats.last_version_without(usable + 1)
-    message = f"cannot use {entries}: not supported by Gary {older}, and the upgrade is not finished"
-    hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can be downgraded; "
-    hint += f"or add --no-way-back, after which the nodes that hold {spec.name} cannot be downgraded"
-    raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 async def _when_durable(

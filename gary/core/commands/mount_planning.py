@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary import formats
 from gary.core.commands import restored_specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import deploy_warnings
@@ -110,8 +109,8 @@ async def plan_mounts(
     if deployment is not None:
         check_name_available(deployment, spec, command)
         spec = with_host_paths(state, spec, partial(with_carried_over, here, state))
-    is_dry_run, may_create = command.has_flag("dry_run"), here.upgrade.settled >= formats.NEW_DIRECTORIES
-    absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
+    is_dry_run = command.has_flag("dry_run")
+    absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run)
     judged = _paths_to_judge(state, spec)
     mounts = [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
     chooses = search is not None or (take_over is not None and deployment is None)
@@ -171,9 +170,7 @@ def _covered(
     from gary.core.commands.mounts.coverage import plan_coverage
     from gary.core.commands.mounts.path_owners import PathOwners
 
-    cluster, usable = here.cluster, max(state.format, here.upgrade.settled)
-    may_select = usable >= formats.DATA_SELECTION or command.has_flag("no_way_back")
-    plan = plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
+    plan = plan_coverage(state, spec, PathOwners(found, (*here.cluster.alive, *here.cluster.away())))
     return plan.spec, plan.waiting, plan.warnings
 
 
@@ -186,9 +183,8 @@ def _grouped(
     from gary.core.commands.deploy.deploy_groups import Surroundings, plan_groups
 
     cluster, id = here.cluster, here.enrolment.id_of(spec.name)
-    readable = [max(state.format, here.upgrade.settled), *map(cluster.reads, (*cluster.alive, *cluster.away()))]
     retained = here.retained_data.of(id)
-    may_join = min(filter(None, readable)) >= formats.NAMED_GROUPS and (bool(retained) or len(cluster.owners(id)) < 2)
+    may_join = bool(retained) or len(cluster.owners(id)) < 2
     around = Surroundings(may_join, max_rooms(here, state), found, waiting, here.replicator.left_behind(id))
     return plan_groups(with_retained(state, retained, here.node), spec, around)
 
@@ -200,8 +196,7 @@ def _nodes_to_search(here: CommandedNode, state: State, mounts: Sequence[Mount])
     """
     cluster, known = here.cluster, writable_relative_mounts(state.spec)
     nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
-    others = (node for node in nodes if node != here.node and node in cluster.alive)
-    return [node for node in others if cluster.reads(node) >= formats.HOMES]
+    return [node for node in nodes if node != here.node and node in cluster.alive]
 
 
 def _hosts(here: CommandedNode, id: DeploymentId, command: Command) -> Hosts:

@@ -38,7 +38,6 @@ from gary.core.trust.invitations import Invitations
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
-from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
@@ -79,7 +78,6 @@ class CommandedNode(Protocol):
     conditions: Conditions
     advertising: Advertising
     enrolment: Enrolment
-    upgrade: Upgrade
     engines: Engines
     failures: Failures
     volumes: Volumes
@@ -127,9 +125,6 @@ class CommandedNode(Protocol):
 
     def volume_is_gone(self, deployment: DeploymentId, application: str, name: str) -> None:
         """Forget a deleted volume in the records of data that remains from deployments this node no longer stores."""
-
-    def settle(self, format: int) -> None:
-        """Finish the cluster's upgrade to the data format version ``format``."""
 
     def join_error(self) -> CommandError | None:
         """Return the error that prevents this node from joining another cluster, or None if it can join."""

@@ -18,7 +18,7 @@ from gossip import Member
 async def version(here: CommandedNode, command: Command) -> Json:
     settings = here.settings
     node = {"node": here.node, "name": settings.name, "cluster": here.swim.cluster.hex()}
-    own: Json = {} if command.asker else {"settled": here.upgrade.settled}
+    own: Json = {} if command.asker else {"settled": formats.FLOOR}
     if not command.asker and (engine := here.engines.main_engine()) and engine.socket:
         own["engine_socket"] = engine.socket
     return {"version": settings.version, "protocol": PROTOCOL, **node, **own}
@@ -47,9 +47,9 @@ async def nodes(here: CommandedNode, command: Command) -> Json:
 
 
 def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:
-    """Return whether each condition is met, or None if the node is down or too old to check them."""
+    """Return whether each condition is met, or None if the node is down or has not reported them."""
     cluster = here.cluster
-    if member.node not in cluster.alive or cluster.reads(member.node) < formats.HOST_FAULTS:
+    if member.node not in cluster.alive or cluster.profile(member.node) is None:
         return None
     failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
     failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}

@@ -5,10 +5,8 @@ from __future__ import annotations
 import re
 from itertools import count
 
-from gary import formats
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.trust import require_ca_key
 from gary.core.notifications.io_requests import CheckUrl, Message, SendMessage
@@ -35,7 +33,7 @@ async def add(here: CommandedNode, command: Command) -> Json:
     if objection:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid URL: {objection}", "see 'gary notify add --help'")
     _check_may_sign(here)
-    known, cluster = here.standing.ledger.receivers().values(), here.cluster
+    known = here.standing.ledger.receivers().values()
     if same := next((each for each in known if (each.url, each.is_heartbeat) == (url, is_heartbeat)), None):
         return {**_row(here, same), "added": False}
     names, base = {each.name for each in known}, "heartbeat" if is_heartbeat else _scheme(url)
@@ -47,11 +45,7 @@ async def add(here: CommandedNode, command: Command) -> Json:
     at_s, nonce = int(here.clock.wall_s()), here.random_bytes(_NONCE_SIZE_BYTES)
     receiver, command.responder.has_acted = Receiver(name, url, is_heartbeat, here.node, at_s, nonce), True
     await wait_for(here.trust.ledger_sync.state, receiver)
-    older = sorted(
-        cluster.display_name(node) for node in cluster.alive if 0 < cluster.reads(node) < formats.NOTIFICATIONS
-    )
-    warnings = [f"no notifications come from {listed(older)} until Gary is upgraded there"] if older else []
-    return {**_row(here, receiver), "added": True, "warnings": warnings}
+    return {**_row(here, receiver), "added": True, "warnings": []}
 
 
 async def receivers(here: CommandedNode, command: Command) -> Json:
@@ -99,9 +93,6 @@ async def merge_notices(here: CommandedNode, command: Command) -> Json:
 def _check_may_sign(here: CommandedNode) -> None:
     check_not_expelled(here)
     require_ca_key(here)
-    if here.upgrade.settled <= formats.FIRST:
-        message = "cannot change the receivers: the upgrade from Gary 0.1 is not finished"
-        raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then run 'gary upgrade --finish'")
 
 
 def _named(here: CommandedNode, name: str | None) -> dict[str, Receiver]:

@@ -13,7 +13,6 @@ import zlib
 from contextlib import suppress
 from dataclasses import asdict, replace
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json, save
 from gary.core.commands.container_streams import describe_owner, forwarded_owner
@@ -34,7 +33,7 @@ from gary.core.deployments.jobs.one_off_plans import as_one_off
 from gary.core.deployments.jobs.one_offs import OneOffPlan, OneOffStage
 from gary.core.tasks import Future, TaskFailed, TimedOut
 from gary.errors import CommandError, ErrorCode
-from gary.transfer.base import StreamKind, Ticket, check_has_streams
+from gary.transfer.base import StreamKind, Ticket
 
 RUNS_MAX = 32
 """The most one-off containers of one deployment on one node."""
@@ -56,7 +55,7 @@ async def end(here: CommandedNode, command: Command, deployment: Deployment) -> 
     if others:
         message = f"cannot stop {command['name']}: several nodes have a container of that name"
         raise CommandError(ErrorCode.CONFLICT, message, "'gary status' lists them; use 'docker stop' on the right host")
-    return await forward(here, deployment, node, ops.END_RUN, {"name": command["name"]}, "upgrade Gary on that node")
+    return await forward(here, deployment, node, ops.END_RUN, {"name": command["name"]}, "see 'gary status'")
 
 
 async def pin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
@@ -71,11 +70,6 @@ class OneOffs:
         """Pass ``run`` or ``resolve_run`` on to the node that must run the container."""
         node, responder = (await read_request(here, command, deployment)).node, command.responder
         name = here.cluster.display_name(node)
-        if (profile := here.cluster.profile(node)) is not None:
-            check_has_streams(profile.version, f"{name}, which must run the container,")
-        if command.is_confined and here.cluster.reads(node) < formats.ROLES:
-            message = f"cannot run the container with the role deploy: Gary on {name} does not support roles"
-            raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on that node")
         arguments = {**command.arguments, "deployment": deployment.id, "node": node}
         arguments |= {"operator": command.operator, "relay": command.asker}
         responder.item({})  # From now on, the client does not try another member.
@@ -97,7 +91,7 @@ class OneOffs:
             command = await with_external_secrets(here, command, parse_spec(command, deployment))
         request = await read_request(here, command, deployment)
         _check_no_obstacle(here, deployment, request)
-        if request.place.homeless and deployment.state.format >= formats.HOMES:
+        if request.place.homeless:
             check_may_create_data(here, command, deployment.name, [request.service.name])
             claim_for_run(deployment.state, draft := deployment.document.draft(), request.place.homeless, here.node)
             await save(here, command, deployment, draft)

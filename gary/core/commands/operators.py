@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import math
 
-from gary import formats
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.trust import require_ca_key
 from gary.core.deployments.deployment import Deployment
@@ -82,7 +80,7 @@ async def admit(here: CommandedNode, command: Command) -> Json:
 
 async def grant_cluster(here: CommandedNode, command: Command) -> Json:
     """Replace all of a key's grants for the cluster by one with a role, or with ``revoke`` by none."""
-    _check_may_sign(here)
+    require_ca_key(here)
     key, at_s = _key(command["operator"]), int(here.clock.wall_s())
     earlier = here.standing.ledger.operators.get(key, ())
     answer: Json = {"operator": key.hex(), "granted": not command["revoke"]}
@@ -99,12 +97,7 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
         message = f"cannot revoke the key {key.hex()}: it is not authorized for the cluster"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary grant --list' lists the authorized keys")
     require_room(here.standing.ledger, statements[-1], len(statements))
-    cluster, signed = here.cluster, [here.standing.sign(statement) for statement in statements]
-    older = sorted(cluster.display_name(node) for node in cluster.alive if cluster.reads(node) < formats.ROLES)
-    if older and any(isinstance(each, OperatorAdmission) for each in earlier):
-        answer["warnings"] = [
-            f"the key can still manage the nodes through {listed(older)}, until Gary is upgraded there"
-        ]
+    signed = [here.standing.sign(statement) for statement in statements]
     command.responder.has_acted = True
     await wait_for(here.trust.ledger_sync.publish, signed)
     return answer
@@ -112,25 +105,15 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
 
 async def revoke_key(here: CommandedNode, command: Command) -> Json:
     """End all of a key's access for ever, also to deployments that this node does not know."""
-    _check_may_sign(here)
-    key, ledger, cluster = _key(command["operator"]), here.standing.ledger, here.cluster
+    require_ca_key(here)
+    key, ledger = _key(command["operator"]), here.standing.ledger
     if key == command.operator:
         hint = "use another admin's key, or run the command on a node"
         raise CommandError(ErrorCode.REFUSED, "cannot revoke a key everywhere with that key itself", hint)
     if key not in ledger.banned:
         ids, command.responder.has_acted = (*map(grant_id, ledger.operators.get(key, ())), ban_id(key)), True
         await wait_for(here.trust.ledger_sync.state, Revocation(key, ids, here.node, int(here.clock.wall_s())))
-    nodes = (*cluster.alive, *cluster.away())
-    older = sorted(cluster.display_name(node) for node in nodes if 0 < cluster.reads(node) < formats.CONFINEMENT)
-    warning = f"the key keeps its grants for deployments that are only on {listed(older)}, until Gary is upgraded there"
-    return {"operator": key.hex(), "granted": False, "warnings": [warning] if older else []}
-
-
-def _check_may_sign(here: CommandedNode) -> None:
-    require_ca_key(here)
-    if here.upgrade.settled <= formats.FIRST:
-        message = "cannot change access to the cluster: the upgrade from Gary 0.1 is not finished"
-        raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then run 'gary upgrade --finish'")
+    return {"operator": key.hex(), "granted": False, "warnings": []}
 
 
 def _check_not_banned(here: CommandedNode, key: bytes) -> None:

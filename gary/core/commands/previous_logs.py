@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.log_selection import (
@@ -87,9 +86,7 @@ async def of_all(here: CommandedNode, command: Command, deployment: Deployment) 
 
     async def read(node: NodeId) -> None:
         reason = "the node is not responding"
-        if node in here.cluster.alive and 0 < here.cluster.reads(node) < formats.FAILURE_LOGS:
-            reason = "the node runs a Gary older than 0.14.0, which does not save the output of failed containers"
-        elif node in here.cluster.alive:
+        if node in here.cluster.alive:
             with suppress(CommandError):
                 return await read_items(
                     here, node, operation, {**selection.arguments(), "deployment": deployment.id}, send

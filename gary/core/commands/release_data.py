@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from gary import formats
 from gary import spec as specs
 from gary.core.commands.command import Command, Json, save
 from gary.core.commands.node_interface import CommandedNode
@@ -96,10 +95,6 @@ def _check_movable(here: CommandedNode, state: State, slot: Slot, to: NodeId) ->
         raise CommandError(
             ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"
         )
-    if state.format < formats.HOMES:
-        older = formats.last_version_without(formats.HOMES)
-        message = f"cannot use --to: {state.name} must stay compatible with Gary {older}, which does not support it"
-        raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
     if home_of(state, slot) == to:
         raise CommandError(
             ErrorCode.CONFLICT, f"the data of {slot} is already on {name}", "'gary status' shows where the data is"

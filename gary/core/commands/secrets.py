@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gary import formats
 from gary import spec as specs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import held, to_deploy
@@ -46,7 +45,6 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
     A dry run fetches no secrets and uses only those that are already on this node.
     """
     if spec.value is not None:
-        _check_supported(here, spec)
         return replace(command, arguments={**command.arguments, "replace": True})
     if not (files := external_files(spec)):
         return command
@@ -69,16 +67,6 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
         hint = "define large secrets and configs with 'file:' in the Compose file; those are uploaded separately"
         raise CommandError(ErrorCode.BAD_REQUEST, message, hint) from error
     return replace(command, arguments={**command.arguments, "spec": specs.to_json(spec)})
-
-
-def _check_supported(here: CommandedNode, spec: Spec) -> None:
-    if here.upgrade.settled < (needed := specs.needed_format(spec)):
-        older = formats.last_version_without(needed)
-        message = (
-            f"cannot set the secret: Gary {older} does not support external secrets, and the upgrade is not finished"
-        )
-        hint = "upgrade all nodes, then run 'gary upgrade --finish', after which no node can be downgraded"
-        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _check_operators(here: CommandedNode, spec: Spec, application: Deployment) -> None:

@@ -5,7 +5,6 @@ What a spec proves is not enough. A rollback brings back an admin's proofs, and 
 
 from __future__ import annotations
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.confinement import added_shared, describe_shared
@@ -28,9 +27,7 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     An admin needs no grant, because it may have got the proof from a member's socket. It must not have lost one.
     """
     state, key = deployment.state, command.operator
-    is_limited_rollback = command.is_confined and command.operation is ops.ROLLBACK
-    # Older nodes cannot answer.
-    if here.key_access.has_role(key, Role.DEPLOY) or not (is_limited_rollback or _can_all_answer(here)):
+    if here.key_access.has_role(key, Role.DEPLOY):
         return
     for name in added_shared(state.spec, spec):
         reply = await _ask(here, name, key)
@@ -40,10 +37,6 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     if deployment.state.effective != state.effective:
         message = f"cannot change {deployment.name}: it has just been changed"
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
-
-
-def _can_all_answer(here: CommandedNode) -> bool:
-    return here.upgrade.settled >= formats.CONFINEMENT
 
 
 async def _ask(here: CommandedNode, name: str, key: bytes) -> Json:
@@ -58,9 +51,7 @@ async def _ask(here: CommandedNode, name: str, key: bytes) -> Json:
             cause = f"{here.cluster.display_name(node)}: {error.message}"
     if holders:
         message = f"cannot check the key's access to {describe_shared(name)}: {cause}"
-        raise CommandError(
-            ErrorCode.CONFLICT, message, "nothing was changed; try again when that node is up and upgraded"
-        )
+        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again when that node is up")
     return {}
 
 

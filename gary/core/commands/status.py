@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary import formats
 from gary import operations as ops
-from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
@@ -90,7 +88,6 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
         ],
         "grants": [grant_row(here, key, state.operators[key]) for key in sorted(state.operators)],
         "violations": violation_rows(here, deployment),
-        "upgrade_has_ended": here.upgrade.settled >= formats.READS,
     }
 
 
@@ -144,8 +141,7 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
         declined,
         address,
         "; ".join(trouble),
-        _waiting(here, deployment),
-        sizes_of(deployment, here.node, sizes),
+        sizes=sizes_of(deployment, here.node, sizes),
     )
     report["reasons"] |= here.supply.progress(deployment.id)
     if restoring := here.backups.progress(deployment.id):
@@ -157,12 +153,3 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     report["failures"] = previous_logs.unresolved(here, deployment)
     is_held = deployment.id in here.deployments
     return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report
-
-
-def _waiting(here: CommandedNode, deployment: Deployment) -> Json | None:
-    waiting = deployment.pending_deploy
-    if waiting is None:
-        return None
-    unable = deployment.unable_to_read(specs.needed_format(waiting.spec))
-    needs = specs.needs(waiting.spec, deployment.state.format)
-    return {"nodes": sorted(map(here.cluster.display_name, unable)), "needs": list(needs)}

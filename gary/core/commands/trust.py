@@ -12,7 +12,7 @@ from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
 from gary.core.commands.replies.grant_json import grant_row
 from gary.core.tasks import wait_for
-from gary.core.trust import ca_rotation, tokens
+from gary.core.trust import tokens
 from gary.core.trust.ca_rotation import OVERLAP_S_MIN
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.errors import CommandError, ErrorCode
@@ -130,7 +130,7 @@ async def expel(here: CommandedNode, command: Command) -> Json:
 
 
 async def plan(here: CommandedNode, command: Command) -> Json:
-    """Reply with the warnings of ``expel``. This is not an argument of it, which an older node would ignore."""
+    """Reply with the warnings of ``expel``."""
     node = _find_node(here, command["node"])
     name = here.cluster.display_name(node)
     warnings = expulsion_warnings(here, node, command.operator, shell_command("gary what-if {}", name))
@@ -178,9 +178,8 @@ async def rotate(here: CommandedNode, command: Command) -> Json:
     done = {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
     if not is_urgent:
         return done
-    outdated = [node for node in sorted(here.cluster.alive) if 0 < here.cluster.reads(node) < ca_rotation.FORMAT]
     operators = sorted(key.hex() for key in ledger.operators)
-    return {**done, "operators": operators, "outdated": [here.cluster.display_name(node) for node in outdated]}
+    return {**done, "operators": operators, "outdated": []}  # The CLI of 0.17 needs the last field.
 
 
 def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:

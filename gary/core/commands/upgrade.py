@@ -8,7 +8,6 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.tasks import wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gossip import Member, Status, Swim
@@ -21,7 +20,7 @@ async def upgrade(here: CommandedNode, command: Command) -> Json:
 
 
 async def finish(here: CommandedNode, command: Command) -> Json:
-    """Finish the upgrade, after which no node can be downgraded. Refused while any node runs an older version."""
+    """Confirm that no node runs an older version. Nothing else is left to do, because no format is above the floor."""
     check_not_expelled(here)
     progress = _progress(here)
     older = [node for node in progress["nodes"] if not node["is_upgraded"]]
@@ -29,9 +28,7 @@ async def finish(here: CommandedNode, command: Command) -> Json:
         message = f"not all nodes are upgraded: {listed([*map(_describe_version, older)], OLDER_LISTED_MAX)}"
         hint = "upgrade these nodes first; use 'gary expel' for nodes that are permanently lost"
         raise CommandError(ErrorCode.REFUSED, message, hint)
-    here.settle(formats.READS)
-    await wait_for(here.persist, ())
-    return _progress(here)
+    return progress
 
 
 def _progress(here: CommandedNode) -> Json:
@@ -44,9 +41,9 @@ def _progress(here: CommandedNode) -> Json:
         node["is_upgraded"] = node["format"] == latest and _parse_version(node["version"]) in ((), newest)
     nodes.sort(key=lambda node: (node["name"], node["node"]))
     return {
-        "settled": here.upgrade.settled,
+        "settled": formats.FLOOR,
         "format": latest,
-        "has_ended": here.upgrade.settled >= latest,
+        "has_ended": latest <= formats.FLOOR,
         "nodes": nodes,
     }
 

@@ -30,8 +30,9 @@ from gary.core.deployments.data.home_records import RetainedDataReport, inherit_
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
-from gary.core.deployments.documents.pending_deploy import PendingDeploy, raise_format, unable_to_read
+from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import Role, State
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
@@ -56,7 +57,7 @@ from gary.core.host.resources import Requirement
 from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.messaging.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
 from gary.core.stored.write_queue import After
-from gary.formats import BACKUPS
+from gary.formats import FLOOR
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
 
@@ -345,6 +346,11 @@ class Deployment:
         if not self._evaluations.defer():
             self.evaluate(now)
 
+    def _raise_format(self, now: float) -> None:
+        if self.state.format < FLOOR:
+            raise_format(self.state, draft := self.document.draft())
+            self.replication.write(draft, now)
+
     def _record_anonymous_volumes(self, now: float) -> None:
         """This is a change of its own, because the promises that follow depend on it."""
         if self.data_gate.has_anonymous_volumes and self.replication.is_synced and not self._node.is_expelled:
@@ -353,7 +359,7 @@ class Deployment:
                 self.replication.write(draft, now)
 
     def _revoke_banned_keys(self, now: float) -> None:
-        """Record the revocation in the document too, for older members, and so that the key's proofs end."""
+        """Record the revocation in the document too, so that the key's proofs end."""
         state = self.state
         if (banned := self._node.key_access.banned_in(state)) and not self._node.is_expelled:
             draft = self.document.draft()
@@ -378,6 +384,7 @@ class Deployment:
             if self.departure.finish(now):
                 self._drop_document()
         elif state.spec is not None:
+            self._raise_format(now)
             self._retained_data.hand_over(now)
             self._record_anonymous_volumes(now)
             self._revoke_banned_keys(now)
@@ -405,8 +412,7 @@ class Deployment:
         self._node.addresses.look_soon(self.id)
         if self.state.sends or self._node.moves.holds_volumes(self.id):
             self._node.moves.look_soon(self.id)
-        if self.state.format >= BACKUPS:
-            self._node.backups.look_soon(self.id)
+        self._node.backups.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
         at = max(at, now + 0.01)
@@ -426,7 +432,6 @@ class Deployment:
         if state.is_shared_resource and self.replication.is_synced:
             record_shared_endpoints(self.id, self._node, state, draft)
         self.departure.forget_lost_members(state, view, draft, now)
-        raise_format(self._node, state, view, draft)
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
         for slot in own:
@@ -439,7 +444,7 @@ class Deployment:
         if self.state is not state:  # A one-off container may have got its addresses.
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
         self._problems.consider(self.id, self.state, view, wake_up)
-        self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
+        self.departure.consider(view, containers, now, wake_up)
 
     def _advance_take_over(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
@@ -501,14 +506,6 @@ class Deployment:
         self._node.leave_deployment(self.id)
 
     # For commands and the node's other components
-
-    def defer(self, pending_deploy: PendingDeploy, after: After) -> None:
-        """Save a deploy until all members are upgraded and can read it. Call ``after`` once it is on disk."""
-        self._deploys.pending = pending_deploy
-        self.replication.write_local((pending_deploy.write(self.id),), after)
-
-    def unable_to_read(self, format: int) -> tuple[NodeId, ...]:
-        return unable_to_read(self._node, self.state, format)
 
     def when_replicated(self, until_s: float) -> Wait:
         return self._drains.when_replicated(until_s)

@@ -31,7 +31,6 @@ from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.stored.enrolment import Enrolment
-from gary.core.upgrade import Upgrade
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Attachment, Container, StartRequest
@@ -267,7 +266,6 @@ class MemberNode(Protocol):
     events: EventLog
     advertising: Advertising
     enrolment: Enrolment
-    upgrade: Upgrade
     retained_data: RetainedData
     directories: KnownDirectories
     key_access: KeyAccess

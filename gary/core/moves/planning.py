@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from gary import formats
 from gary import operations as ops
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data.data_moves import digest_of, obstacle
@@ -110,10 +109,6 @@ def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:
     move = DataMove(node, "", "", 0, state.effective.instance, digest_of(state, slots), slots, data)
     if reason := reason_not_to_begin(deployment, move):
         raise _refused(move, reason)
-    if state.format < formats.HOMES:
-        older = formats.last_version_without(formats.HOMES)
-        message = f"cannot move {slot}: {state.name} must stay compatible with Gary {older}"
-        raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
     for omitted in omitted_mounts(state, slots):
         if omitted.is_data:
             message = f"cannot move {slot}: cannot copy the volume {omitted.name}, because {omitted.reason}"

@@ -14,7 +14,6 @@ from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import Final
 
-from gary import formats
 from gary.core.batching import MANY_PEERS
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
@@ -163,7 +162,7 @@ class Paths:
         if node == self._node or self._probed_until(node) <= self._clock.now:
             return False
         profile = cluster.profile(node)
-        return profile is not None and profile.tunnel_port > 0 and profile.reads >= formats.PATH_PROBES
+        return profile is not None and profile.tunnel_port > 0
 
     def _probed_until(self, node: NodeId) -> float:
         if node in self._cluster.alive or node in self._cluster.awaited:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
 
-from gary import formats
 from gary import operations as ops
 from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
 from gary.core.deployments.deployment import Deployment
@@ -184,11 +183,8 @@ class NotificationManager:
     def _find_watchers(self) -> list[NodeId]:
         cluster = self._node.cluster
         if self._watchers[0] != cluster.revision:
-            self._watchers = cluster.revision, list(islice(filter(self._can_send, sorted(cluster.alive)), WATCHERS))
+            self._watchers = cluster.revision, sorted(cluster.alive)[:WATCHERS]
         return self._watchers[1]
-
-    def _can_send(self, node: NodeId) -> bool:
-        return self._node.cluster.reads(node) >= formats.NOTIFICATIONS
 
     def _turn(self, subject: Subject) -> int:
         return sum(node < self._node.node and node in self._node.cluster.alive for node in self._audience(subject))
@@ -224,7 +220,7 @@ class NotificationManager:
             list(application_alerts.of_document(here, deployment)) if is_application else [],
         )
         if is_application:
-            self._members[id] = list(filter(self._can_send, live_members(state, deployment.view())))
+            self._members[id] = list(live_members(state, deployment.view()))
 
     def _find_alerts(self) -> Iterator[Alert]:
         here = self._node

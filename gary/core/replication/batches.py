@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gary import formats
 from gary.core.io.fence_requests import ChangeFences, FenceRequest
 from gary.core.messaging.messages import GroupReport, GroupReports
 from gary.core.replication.node_interface import ReplicatingNode
@@ -17,7 +16,6 @@ from gossip import Lane
 
 REPORTS_MAX = 32
 """The most reports in one message."""
-_ANSWER_ON_BULK_LANE = ("0.14.", "0.15.")
 
 
 class _FenceChange(NamedTuple):
@@ -49,7 +47,7 @@ class Batches:
         self._reports.setdefault(node, []).append(report)
 
     def flush(self) -> None:
-        """Send what the present input has caused."""
+        """Send what the present input has caused. Leases and votes must not wait behind documents on the bulk lane."""
         here, changes, reports = self._here, self._changes, self._reports
         self._changes, self._reports = [], {}
 
@@ -61,16 +59,6 @@ class Batches:
             request = ChangeFences(tuple(change.request for change in changes))
             here.questions.ask(request, answered, lambda error: answered((error,) * len(changes)))
         for node, waiting in reports.items():
-            size = REPORTS_MAX if here.cluster.reads(node) >= formats.REPORT_BATCHES else 1
-            for first in range(0, len(waiting), size):
-                some = waiting[first : first + size]
-                here.outbox.send(node, some[0] if len(some) == 1 else GroupReports(tuple(some)), self._lane(node))
-
-    def _lane(self, node: NodeId) -> Lane:
-        """Leases and votes must not wait behind documents, so they use the probe lane.
-
-        An older node leaves its answers in TCP's backoff after a gap. This node replaces that connection only if it
-        sends on it too.
-        """
-        profile = self._here.cluster.profile(node)
-        return Lane.BULK if profile is not None and profile.version.startswith(_ANSWER_ON_BULK_LANE) else Lane.PROBE
+            for first in range(0, len(waiting), REPORTS_MAX):
+                some = waiting[first : first + REPORTS_MAX]
+                here.outbox.send(node, some[0] if len(some) == 1 else GroupReports(tuple(some)), Lane.PROBE)

@@ -34,8 +34,6 @@ KEY_COPIES_REQUESTED = 3
 KEY_COPY_TIMEOUT_S = 5.0
 EARLIER_KEYS_MAX = 4
 """How many earlier CA keys can decrypt a copy of the new one. The receiver may not have the latest rotations yet."""
-FORMAT = 7
-"""The first format whose nodes obey a retirement, and can read a key that is encrypted for an earlier CA."""
 NAMED_MAX = 5
 _STORED = b"gary stored CA key 1\0"
 _HINT = (
@@ -97,10 +95,9 @@ class CaRotation:
         """Send the new key to nodes that hold the current one, and return them once the first has saved it."""
         here, key_holders, confirmed = self._node, self._node.cluster.ca_key_holders(), Future[None]()
         unreachable = [here.cluster.display_name(node) for node in here.cluster.unreachable_ca_key_holders()]
-        able = [node for node in key_holders if here.cluster.reads(node) >= FORMAT]
-        if not able and (key_holders or is_urgent or not unreachable):
-            return key_holders[:KEY_COPIES_REQUESTED]
-        asked = here.rng.sample(able, min(KEY_COPIES_REQUESTED, len(able)))
+        if not key_holders and (is_urgent or not unreachable):
+            return ()
+        asked = here.rng.sample(key_holders, min(KEY_COPIES_REQUESTED, len(key_holders)))
         for node in asked:
             here.outbox.send(node, Entrust(rotation.raw, b"", self._copies(node, rotation.signer, secret)))
         self._waiting[secret.key.public] = confirmed, asked

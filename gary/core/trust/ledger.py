@@ -13,7 +13,7 @@ trust the same CAs, refuse the same expelled nodes and accept the same operators
   and thief have the same old key, so a node can only keep the first one that it hears.
 - A valid expulsion is final, regardless of its author. Two nodes that expel each other are both out.
 - A revocation is final for what it names. If a retirement removes it, it still counts on this node.
-- A removed receiver is erased, because its URL is a secret. Older nodes keep it, so this waits for their upgrade.
+- A removed receiver is erased, because its URL is a secret.
 - A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 

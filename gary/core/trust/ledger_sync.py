@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary import formats
 from gary.core.messaging.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.ledger import Ledger
@@ -63,17 +62,13 @@ class LedgerSync:
         except BadStatement:
             self._node.counters["statements_refused"] += 1
             return
-        if signed is not None and not (self._may_erase and self._node.standing.ledger.is_removed_receiver(signed)):
+        if signed is not None and not self._node.standing.ledger.is_removed_receiver(signed):
             self.publish([signed], lambda: None)
-
-    @property
-    def _may_erase(self) -> bool:
-        return self._node.upgrade.settled >= formats.CONFINEMENT
 
     def erase(self) -> None:
         """Delete the removed receivers, and the statements that a retirement has made invalid."""
         here = self._node
-        if self._may_erase and not here.standing.is_moving and here.standing.ledger.erase_removed_receivers():
+        if not here.standing.is_moving and here.standing.ledger.erase_removed_receivers():
             here.announce_trust_state()
         if writes := here.standing.drop_invalid():
             here.persist(writes)

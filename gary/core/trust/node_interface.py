@@ -21,7 +21,6 @@ from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.state import TrustState
-from gary.core.upgrade import Upgrade
 from gary.identity import NodeId
 from gary.storage.base import Write
 from gossip import Peer, Swim
@@ -43,7 +42,6 @@ class TrustNode(Protocol):
     enrolment: Enrolment
     standing: TrustState
     invitations: Invitations
-    upgrade: Upgrade
 
     def random_bytes(self, size_bytes: int) -> bytes: ...
 

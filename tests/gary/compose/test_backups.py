@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.compose import ComposeErrors, load
-from gary.spec import BackupMethod, Retention, Spec, decode, encode, fingerprint, needed_format
+from gary.spec import BackupMethod, Retention, Spec, decode, encode, fingerprint
 from gary.spec.repositories import repository, ssh_destination
 
 S3 = "s3:https://s3.example.com:9000/bucket/shop"
@@ -40,9 +38,8 @@ def test_the_settings_survive_encoding_and_replace_no_container() -> None:
         90,
     )
     assert spec.services[0].backup == BackupMethod(dump=("pg_dump", "-U", "shop"), load=("psql",))
-    assert (decode(encode(spec)), needed_format(spec)) == (spec, formats.BACKUPS)
+    assert decode(encode(spec)) == spec
     assert fingerprint(spec.services[0]) == fingerprint(parse(HEALTHY).services[0])
-    assert needed_format(replace(parse(), backup=None)) < formats.BACKUPS
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,9 @@ import json
 
 import pytest
 
-from gary import formats
 from gary.compose import ComposeErrors, load
 from gary.core.host.host_policy import host_use
-from gary.spec import decode, encode, fingerprint, needed_format
+from gary.spec import decode, encode, fingerprint
 from gary.spec.routing_labels import SIZE_MAX, label_remarks, routing_labels
 
 SOCKET = "/var/run/docker.sock:/var/run/docker.sock:ro"
@@ -34,7 +33,7 @@ def test_the_cluster_socket_replaces_the_engines_so_the_service_uses_nothing_of_
     spec = parse({"volumes": volumes, **CLUSTER})
     (service,) = spec.services
     assert (service.docker_socket, host_use(service).paths) == (path, ())
-    assert (decode(encode(spec)), needed_format(spec)) == (spec, formats.PROXIES)
+    assert decode(encode(spec)) == spec
 
 
 @pytest.mark.parametrize(

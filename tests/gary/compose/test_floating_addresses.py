@@ -9,9 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.compose import ComposeErrors, load
-from gary.spec import Spec, SpecError, decode, encode, fingerprint, needed_format, scaled, sharing
+from gary.spec import Spec, SpecError, decode, encode, fingerprint, scaled, sharing
 from gary.spec.floating_addresses import checked_address
 
 Yaml = dict[str, Any]
@@ -31,7 +30,7 @@ def parse(**services: Yaml) -> Spec:
 def test_addresses_are_stored_in_canonical_form_and_replace_no_container() -> None:
     spec = parse(web=web(address=["2001:DB8:0::50", IP]))
     assert spec.services[0].floating_addresses == (IP, "2001:db8::50")
-    assert (decode(encode(spec)), needed_format(spec)) == (spec, formats.FLOATING_ADDRESSES)
+    assert decode(encode(spec)) == spec
     assert fingerprint(spec.services[0]) == fingerprint(parse(web=web({"x-gary": {}})).services[0])
 
 

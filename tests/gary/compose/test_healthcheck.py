@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from gary.compose import load
-from gary.formats import FIRST
 from gary.runtime.base import Labels, StartRequest
 from gary.runtime.docker_api import configuration
-from gary.spec import Spec, decode, encode, fingerprint, within
+from gary.spec import Spec, decode, encode, fingerprint
 
 
 def spec_with(check: str) -> Spec:
@@ -20,7 +19,6 @@ def test_the_engine_gets_an_explicit_value_even_if_it_is_the_default() -> None:
     assert configuration(request, (1, 41))["Healthcheck"] == {"Interval": 30 * 10**9, "Retries": 5}
 
 
-def test_an_explicit_default_keeps_the_fingerprint_and_can_be_deployed_in_the_first_format() -> None:
+def test_an_explicit_default_keeps_the_fingerprint() -> None:
     explicit, omitted = spec_with("{interval: 30s, retries: 5}"), spec_with("{retries: 5}")
     assert fingerprint(explicit.services[0]) == fingerprint(omitted.services[0])
-    assert within(explicit, FIRST) == omitted

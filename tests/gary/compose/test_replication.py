@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.compose import ComposeErrors, load
 from gary.spec import (
     Action,
@@ -23,8 +22,6 @@ from gary.spec import (
     decode,
     encode,
     from_json,
-    needed_format,
-    needs,
     scaled,
     to_json,
 )
@@ -67,7 +64,7 @@ def test_a_service_without_declared_mounts_replicates_if_it_says_so_and_holds(
 ) -> None:
     spec = parse(db=service(replicate=written))
     assert settings(spec) == {"db": (expected, HOLD)}
-    assert (decode(encode(spec)), needed_format(spec)) == (spec, formats.REPLICATION)
+    assert decode(encode(spec)) == spec
 
 
 def test_the_top_level_settings_cover_only_the_services_that_write_data() -> None:
@@ -88,12 +85,11 @@ def test_the_top_level_settings_cover_only_the_services_that_write_data() -> Non
         **dict.fromkeys(("reader", "stateless"), (None, HEAL)),
         **dict.fromkeys(("everywhere", "excepted"), (None, HOLD)),
     }
-    assert "services.named.x-gary.partition" in needs(spec, formats.BACKUPS)
 
 
-def test_the_top_level_partition_applies_without_replication_and_needs_no_new_format() -> None:
+def test_the_top_level_partition_applies_without_replication() -> None:
     spec = parse({"partition": "heal"}, cache=service("data:/d"))
-    assert (settings(spec), needed_format(spec)) == ({"cache": (None, HEAL)}, formats.FIRST)
+    assert settings(spec) == {"cache": (None, HEAL)}
 
 
 def test_services_that_share_data_get_the_settings_of_the_one_that_has_them() -> None:
@@ -165,10 +161,9 @@ def test_invalid_settings_are_refused_at_their_key(services: dict[str, Yaml], ke
     assert (error.key, reason in error.reason) == (f"services.{key}", True), error
 
 
-def test_a_size_needs_the_format_of_0_15() -> None:
+def test_a_size_is_stored() -> None:
     spec = parse(db=service("data:/d", replicate={"size": "4g"}))
     assert settings(decode(encode(spec))) == {"db": (Replicate(size_bytes=2**32), HOLD)}
-    assert needs(spec, formats.SCHEDULES) == ("services.db.x-gary.replicate.size",)
 
 
 def test_scaling_cannot_regroup_services_that_share_replicated_data() -> None:
@@ -221,11 +216,10 @@ def test_an_accepted_file_keeps_explicit_settings_and_gives_each_group_one_setti
         assert len({(each.replicate, each.partition) for each in group if each.replicate}) == 1
 
 
-def test_services_with_one_group_name_need_the_same_settings_one_replica_and_the_newest_format() -> None:
+def test_services_with_one_group_name_need_the_same_settings_and_one_replica() -> None:
     db, top = service("data:/d"), {"replicate": True}
     spec = parse(top, db=db, web=service("more:/m", group="db"))
     assert [[each.name for each in group] for group in replicated_groups(spec)] == [["db", "web"]]
-    assert needs(spec, formats.NAMED_GROUPS - 1) == ("services.web.x-gary.group",)
     assert [change.action for change in changes(parse(top, db=db, web=service("more:/m")), spec)] == [
         Action.KEEP,
         Action.UPDATE,

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from gary import formats
 from gary.compose import ComposeErrors, load
 from gary.compose.schedules import time_zone
 from gary.core.deployments.data.backup_history import due_at_s
@@ -22,7 +21,6 @@ from gary.spec import (
     decode,
     encode,
     from_json,
-    needed_format,
     to_json,
 )
 
@@ -37,22 +35,20 @@ def parse(**services: Yaml) -> Spec:
     return load(None, {}, text=json.dumps({"name": "shop", "services": services}))
 
 
-def test_a_scheduled_job_is_stored_with_its_zone_and_needs_the_format_for_schedules() -> None:
+def test_a_scheduled_job_is_stored_with_its_zone() -> None:
     spec = parse(job=job(timezone="Europe/Berlin"))
     assert decode(encode(spec)) == from_json(to_json(spec)) == spec
-    assert (spec.services[0].timezone.name, needed_format(spec)) == ("Europe/Berlin", formats.SCHEDULES)
+    assert spec.services[0].timezone.name == "Europe/Berlin"
     assert len(encode(spec)) < 2000
 
 
-@pytest.mark.parametrize(
-    ("zone", "format", "due_s"), [("UTC", formats.BACKUPS, 3 * 3600), ("Asia/Dubai", formats.SCHEDULES, 23 * 3600)]
-)
-def test_backups_follow_their_zone_and_need_the_format_only_for_that(zone: str, format: int, due_s: int) -> None:
+@pytest.mark.parametrize(("zone", "due_s"), [("UTC", 3 * 3600), ("Asia/Dubai", 23 * 3600)])
+def test_backups_follow_their_zone(zone: str, due_s: int) -> None:
     settings = {"repository": "/backups", "secret": "key", "schedule": "0 3 * * *", "timezone": zone}
     file = {"services": {"db": {"image": "img"}}, "secrets": {"key": {"external": True}}}
     spec = load(None, {}, text=json.dumps({**file, "name": "shop", "x-gary": {"backup": settings}}))
     assert spec.backup is not None
-    assert (needed_format(spec), due_at_s(spec.backup, 0, 0)) == (format, due_s)
+    assert due_at_s(spec.backup, 0, 0) == due_s
 
 
 @pytest.mark.parametrize(

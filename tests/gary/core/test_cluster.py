@@ -14,10 +14,8 @@ from gary.core.host.engines import Engines
 from gary.core.node_profile import Profile
 from gary.core.retained_data import RetainedData
 from gary.core.trust.keys import KeyPair
-from gary.core.upgrade import Upgrade
 from gary.identity import NodeId
 from gary.spec import Mode
-from gary.storage.base import Stored
 from gossip import Status
 from tests.gary.core.trust.standings import standing_of
 from tests.gary.facts import G1, A, B, C, D, room, service, spec, state
@@ -48,7 +46,6 @@ class Observer:
             {},
             lambda advertisement: None,
             lambda effects: None,
-            Upgrade(Stored(), is_founded=True),
             RetainedData({}),
             Conditions(Clock(lambda effects: None, lambda: 1), lambda: None),
         )

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.core.commands.mounts.coverage import Coverage, paths_to_judge, plan_coverage
 from gary.core.commands.mounts.path_owners import PathOwners
 from gary.core.commands.mounts.path_search import PathSearchResult
@@ -21,7 +20,7 @@ from gary.errors import CommandError
 from gary.identity import Generation
 from gary.mounts.network_storage import is_on_network
 from gary.mounts.search import search
-from gary.spec import Spec, SpecError, fingerprint, from_json, needed_format, sharing, sources, to_json
+from gary.spec import Spec, SpecError, fingerprint, from_json, sharing, sources, to_json
 from gary.spec.host_data import is_within
 from gary.spec.replication_defaults import LABEL
 from tests.gary.compose.test_replication import DEFAULT, FAILOVER, HEAL, HOLD, parse, service, settings
@@ -33,12 +32,10 @@ def state_of(spec: Spec | None) -> State:
     return State(specs={Generation("", 0, "0"): spec} if spec else {})
 
 
-def covered(spec: Spec, old: Spec | None = None, *, exist: bool = True, may_select: bool = True) -> Coverage:
+def covered(spec: Spec, old: Spec | None = None, *, exist: bool = True) -> Coverage:
     """Plan a deploy on one host, on which all paths ``exist`` or none does."""
     lacking = {} if exist else {mount.source: {"n"} for mount in paths_to_judge(state_of(old), spec)}
-    return plan_coverage(
-        state_of(old), spec, PathOwners(PathSearchResult(lacking=lacking), ["n"]), may_select=may_select
-    )
+    return plan_coverage(state_of(old), spec, PathOwners(PathSearchResult(lacking=lacking), ["n"]))
 
 
 @pytest.mark.parametrize(
@@ -119,19 +116,18 @@ PATHS = [
 MOUNTS = st.dictionaries(st.sampled_from(PATHS), st.sampled_from(["ro", "rw"]), max_size=3)
 
 
-@given(st.lists(MOUNTS, min_size=1, max_size=3), st.booleans(), st.booleans())
-@example(mounts=[{"/srv/a/b": "rw"}, {"/srv/a": "ro", "/srv/a/consume": "rw"}], exist=False, may_select=True)
-@example(mounts=[{"/etc/letsencrypt": "ro"}, {"/etc/letsencrypt/live": "rw"}], exist=False, may_select=True)
+@given(st.lists(MOUNTS, min_size=1, max_size=3), st.booleans())
+@example(mounts=[{"/srv/a/b": "rw"}, {"/srv/a": "ro", "/srv/a/consume": "rw"}], exist=False)
+@example(mounts=[{"/etc/letsencrypt": "ro"}, {"/etc/letsencrypt/live": "rw"}], exist=False)
 def test_all_users_of_a_replicated_path_share_its_store_and_a_redeploy_changes_nothing(
-    mounts: list[dict[str, str]], exist: bool, may_select: bool
+    mounts: list[dict[str, str]], exist: bool
 ) -> None:
     asked = parse(
         TOP, **{f"s{n}": service(*(f"{p}:{p}:{how}" for p, how in own.items())) for n, own in enumerate(mounts)}
     )
-    spec = covered(asked, exist=exist, may_select=may_select).spec
-    assert from_json(to_json(spec)) == spec == covered(asked, spec, exist=exist, may_select=may_select).spec
+    spec = covered(asked, exist=exist).spec
+    assert from_json(to_json(spec)) == spec == covered(asked, spec, exist=exist).spec
     assert [*map(fingerprint, spec.services)] == [*map(fingerprint, asked.services)]
-    assert may_select or needed_format(spec) <= formats.REPLICATION
     assert not is_replicated_path(state_of(spec), "/home")
     for writer in (each for each in spec.services if each.replicate):
         for path in sources(writer):

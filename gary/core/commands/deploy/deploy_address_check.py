@@ -18,7 +18,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.io.address_requests import CheckAddress
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
-from gary.formats import FLOATING_ADDRESSES
 from gary.identity import DeploymentId
 from gary.spec import Spec
 from gary.spec.floating_addresses import ip_of, is_in_subnets
@@ -38,9 +37,7 @@ async def check_addresses(here: CommandedNode, id: DeploymentId, spec: Spec) -> 
     for address, is_on_lan in new.items():
         _check_known(here, id, address, is_on_lan=is_on_lan)
     salt = here.random_hex(_SALT_SIZE_BYTES)
-    peers = [
-        node for node in here.cluster.alive if node != here.node and here.cluster.reads(node) >= FLOATING_ADDRESSES
-    ]
+    peers = [node for node in here.cluster.alive if node != here.node]
     question = {"except": id, "salt": salt, "digests": [_digest(salt, address) for address in new]}
     replies = await ask_all(here, peers[:ASKED_MAX] if new else (), ops.CHECK_ADDRESSES, question)
     used = [reply.get("used") for reply in replies.values()]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import permutations
 
-from gary import formats
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -45,10 +44,6 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
         before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
             continue
-        if older := [node for node in entry.nodes if here.cluster.reads(node) < formats.VOLUME_LOCATIONS]:
-            names = listed(sorted(map(here.cluster.display_name, older)))
-            message = f"cannot change the replicated volumes of {group.name}: Gary is too old on {names}"
-            raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
         slots = listed(group.writers)
         planned["notes"].append(f"replication begins again for {slots}, because the volumes change: one restart")
     reasons = ((slot, data_without_writer(after, (slot,))) for slot in after.current_replicas)

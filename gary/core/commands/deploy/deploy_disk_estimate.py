@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy.deploy_replication import newly_replicated
@@ -47,8 +46,6 @@ async def _size_on(here: CommandedNode, deployment: Deployment, node: NodeId, sl
     """Return the size of the data in bytes, or the reason why it is unknown."""
     if node not in here.cluster.alive:
         return "the host is unreachable"
-    if here.cluster.reads(node) < formats.REPLICATION:
-        return "the host runs an older Gary"
     request = here.tasks.call(
         node, ops.MEASURE_DATA, {"deployment": deployment.id, "slots": list(slots)}, MEASURE_WAIT_S
     )

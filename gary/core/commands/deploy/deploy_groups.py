@@ -36,7 +36,7 @@ Services = Sequence[Service]
 class Surroundings:
     """What a deploy knows besides the deployment's document.
 
-    - ``may_join``: all nodes can read ``Service.group``, and the hosts with data of an earlier deploy are known.
+    - ``may_join``: the hosts with data of an earlier deploy are known.
     - ``rooms``: the capacity of each host without the application.
     - ``waiting``: the services that cannot fail over as their file asks.
     - ``stores``: the IDs of the groups that a removed deployment has left.
@@ -181,7 +181,7 @@ class _Planner:
             if alike is not None:
                 yield (
                     f"{_separately(group, alike)}; to join them with one restart, "
-                    f"{'' if self._around.may_join else 'finish any upgrade of Gary, '}bring them to one host with "
+                    "bring them to one host with "
                     f"'gary move', and set x-gary.group: {group_name(_writers(alike)[0])} on {listed(names)}"
                 )
             elif earlier and names not in before:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -46,7 +45,7 @@ def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeI
 
     def could_run(node: NodeId) -> bool:
         room = cluster.room(node)
-        if room is None or cluster.reads(node) < formats.REPLICATION or not (room.accepting or node in members):
+        if room is None or not (room.accepting or node in members):
             return False
         return any(all(is_suitable(service, room, is_running_there=False) for service in group) for group in groups)
 

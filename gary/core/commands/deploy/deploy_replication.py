@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 
-from gary import formats
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_mounts import OmittedMount, data_mounts, omitted_mounts, place_of, uncopied_data
@@ -40,8 +39,8 @@ class HostLoss(StrEnum):
 
 
 def participants(profiles: Iterable[Profile | None]) -> list[AvailableResources]:
-    """Return the resources of the nodes that could keep a copy or vote: they take work and support replication."""
-    return [each.room for each in profiles if each and each.room.accepting and each.reads >= formats.REPLICATION]
+    """Return the resources of the nodes that could keep a copy or vote, which are those that take work."""
+    return [each.room for each in profiles if each and each.room.accepting]
 
 
 def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[AvailableResources]) -> None:
@@ -56,7 +55,7 @@ def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[Availab
             f"tell a failed host from a broken link, but {available} can take part"
         )
         hint = (
-            f"add nodes that are up, not drained, and run Gary {formats.INTRODUCED_IN[formats.REPLICATION]} or later; "
+            "add nodes that are up and not drained; "
             "a small machine is enough with 'gary setup --voter HOST'; "
             "or use partition: hold, and run 'gary promote' when a host is lost"
         )

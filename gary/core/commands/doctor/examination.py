@@ -324,7 +324,7 @@ class _Examination:
         reads = formats_by_node(here.swim, here.cluster)
         latest = max(reads.values())
         older = tuple(sorted(here.cluster.display_name(node) for node in reads if reads[node] < latest))
-        return UpgradeFacts(here.upgrade.settled >= latest, older, latest > formats.READS)
+        return UpgradeFacts(latest <= formats.FLOOR, older, latest > formats.READS)
 
     def _peers(self) -> list[PeerFacts]:
         here, found, replaced = self._node, [], self._node.losses.find_replaced()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gary import formats
-from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.deployments import DURABLE_WAIT_S, first_document, store_new
 from gary.core.commands.drill_guard import checked_isolation
@@ -41,9 +39,6 @@ async def create_drill(
     if (engine := here.engines.main_engine()) is not None and engine.ignores_networks:
         message = f"{failure}: the container engine on {here.settings.name} cannot isolate a drill in private networks"
         raise CommandError(ErrorCode.REFUSED, message, "drills need Docker")
-    if here.upgrade.settled < max(formats.BACKUPS, specs.needed_format(spec)):
-        hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can be downgraded"
-        raise CommandError(ErrorCode.REFUSED, f"{failure}: the upgrade of Gary is not finished", hint)
     document = first_document(here, id, spec, None, MountPlan(), None, command, hostnames)
     deployment, change = store_new(here, id, document)
     await here.tasks.timeout(deployment.replication.durable(change, lambda: 1), DURABLE_WAIT_S)

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import asdict, replace
 
 from gary import operations as ops
-from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
+from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.compose_search import is_under_compose
 from gary.core.commands.deployment_lookup import to_deploy
@@ -40,7 +40,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.host.capabilities import Capabilities
 from gary.errors import ErrorCode
-from gary.formats import PINS
 from gary.identity import service_of
 from gary.spec import Origin, Partition, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
 from gary.spec.pinning import former_pin
@@ -69,10 +68,7 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         check_not_expelled(here)
     if deployment is not None:
         check_name_available(deployment, spec, command)
-    can_pin = here.upgrade.settled >= PINS and (deployment is None or not deployment.unable_to_read(PINS))
-    if not can_pin and (built or blobs):
-        raise not_upgraded(built)
-    image_requests = _image_requests(here, spec, deployment) if can_pin else {}
+    image_requests = _image_requests(here, spec, deployment)
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.responder)
     state = State() if deployment is None else deployment.state
@@ -112,7 +108,7 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         answer["is_drill"] = True
     if any(each.replicate and each.partition is not Partition.HOLD for each in state.services.values()):
         answer["has_failover"] = True
-    return answer | ({"kept": True} if can_pin and given.get("kept") else {})
+    return answer | ({"kept": True} if given.get("kept") else {})
 
 
 def _image_requests(here: CommandedNode, spec: Spec, deployment: Deployment | None) -> dict[str, list[ImageRequest]]:

@@ -6,7 +6,6 @@ import posixpath
 from collections.abc import Iterator
 from urllib.parse import quote
 
-from gary import formats
 from gary.core.commands.command import Command
 from gary.core.commands.mounts.carry_over import former_sources, with_sources, writable_relative_mounts
 from gary.core.commands.node_interface import CommandedNode
@@ -24,7 +23,7 @@ def with_planned_sources(here: CommandedNode, command: Command, state: State, sp
     former = former_sources(state, spec)
     spec = with_sources(spec, former, state.spec)
     fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in former}
-    if not fresh or here.upgrade.settled < formats.CONFINEMENT:
+    if not fresh:
         return spec
     rooms = list(filter(None, map(here.cluster.room, (*here.cluster.alive, *here.cluster.away()))))
 

@@ -46,13 +46,13 @@ def paths_to_judge(state: State, spec: Spec) -> list[Mount]:
     return [Mount(MountType.BIND, path, path) for path in sorted(paths) if not is_replicated_path(state, path)]
 
 
-def plan_coverage(state: State, spec: Spec, owners: PathOwners, *, may_select: bool) -> Coverage:
-    """Complete a spec from a client. ``may_select``: the members can read ``include_data`` and ``exclude_data``.
+def plan_coverage(state: State, spec: Spec, owners: PathOwners) -> Coverage:
+    """Complete a spec from a client.
 
     Raises ``CommandError`` if the settings of services that share data conflict, or if replication would take a path
     from others and cannot be left off.
     """
-    planner = _Planner(state, spec, owners, may_select=may_select)
+    planner = _Planner(state, spec, owners)
     coverage, services = Coverage(spec), dict(planner.given)
     for group in planner.groups() if _asks_for_replication(spec) else ():
         services |= {service.name: service for service in planner.covered(group, coverage)}
@@ -65,10 +65,9 @@ def plan_coverage(state: State, spec: Spec, owners: PathOwners, *, may_select: b
 class _Planner:
     """``given``: the client's services by name, with the data that earlier deploys have included."""
 
-    def __init__(self, state: State, spec: Spec, owners: PathOwners, *, may_select: bool) -> None:
+    def __init__(self, state: State, spec: Spec, owners: PathOwners) -> None:
         self._state = state
         self._owners = owners
-        self._may_select = may_select
         self._with_image_data = {service.name for service in spec.services if _has_image_data(state, service)}
         self.given = {service.name: _carried_over(state, service) for service in spec.services}
 
@@ -156,8 +155,6 @@ class _Planner:
                     fix = _CHOOSE if _can_replicate(other) else "list it in that service's x-gary.exclude_data to go on"
                     yield f"{other.name} mounts {path}, and would not see the replicated data there; {fix}"
         yield from self._separate_stores(group, chosen)
-        if not self._may_select and any(service != self.given[service.name] for service in group):
-            yield "Gary 0.14 cannot cover its bind mounts; upgrade all nodes, run 'gary upgrade --finish', and deploy"
 
     def _separate_stores(self, group: Sequence[Service], chosen: set[str]) -> Iterator[str]:
         """Yield the nested paths that Gary 0.14 has replicated separately. Only their user can merge the files."""

@@ -5,7 +5,6 @@ With this record a finished job does not run again after an agent restart, or on
 
 from __future__ import annotations
 
-from gary import formats
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
@@ -55,6 +54,5 @@ def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot,
 
 
 def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
-    if state.format >= formats.FINAL_EXITS:
-        last = state.last_terminal_statuses.get(slot)
-        draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))
+    last = state.last_terminal_statuses.get(slot)
+    draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Container as SetOf
 from collections.abc import Mapping
 
-from gary import formats
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import compose_name, container_name
 from gary.core.deployments.data.data_places import all_copies, stored_data
@@ -30,7 +29,7 @@ from gary.spec.hostnames import has_default_hostname, is_hostname
 def assume_hostname(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
     """Record a hostname for a slot that ``node`` claims, if it has data and no record."""
     service = state.service(slot)
-    if state.format < formats.HOMES or service is None or not has_default_hostname(service) or slot in state.hostnames:
+    if service is None or not has_default_hostname(service) or slot in state.hostnames:
         return
     homes = {home.node for home in all_copies(state) if home.slot == slot}
     ran = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy or promise.node in homes]
@@ -55,7 +54,7 @@ def follow_hostname(state: State, promise: Promise, container: Container, anonym
     ``anonymous``: the slots with anonymous volumes on this host.
     """
     slot, service = promise.slot, state.promised(promise)
-    if state.format < formats.HOMES or service is None or container.hostname == state.hostname_of(slot):
+    if service is None or container.hostname == state.hostname_of(slot):
         return
     is_winner = state.active_promises[slot][0] is promise and not state.is_superseded(promise)
     is_kept = slot in state.hostnames or works_with_data(state, slot, service, anonymous)
@@ -65,6 +64,6 @@ def follow_hostname(state: State, promise: Promise, container: Container, anonym
 
 def set_hostnames(state: State, node: NodeId, hostnames: Mapping[Slot, str], draft: Draft) -> None:
     """Record ``hostnames`` in place of the present ones."""
-    for slot, name in sorted(hostnames.items()) if state.format >= formats.HOMES else ():
+    for slot, name in sorted(hostnames.items()):
         present = state.hostnames.get(slot)
         draft.record_hostname(HostnameRecord(node, slot, 1 + (ASSUMED if present is None else present.turn), name))

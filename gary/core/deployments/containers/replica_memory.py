@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from gary import formats
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.node_interface import MemberNode
@@ -100,8 +99,7 @@ class ReplicaMemory:
         for run in self._runs.values():
             run.used_bytes = sample.containers.get(run.container.id)
             run.peak_bytes = max(run.peak_bytes, run.used_bytes or 0)
-        may_write = self._replication.is_synced and not self._replication.failure and not here.is_expelled
-        if not may_write or state.format < formats.UNKNOWN_KEYS:
+        if not self._replication.is_synced or self._replication.failure or here.is_expelled:
             return
         if records := [record for own in state.promises_of(here.node) if (record := self._new_record(state, own))]:
             draft = self._replication.document.draft()

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary import formats, frozen_text
+from gary import frozen_text
 from gary import spec as specs
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.connection_draining import Drains
@@ -758,7 +758,7 @@ class SlotSupervisor:
 
     def _must_record_home(self, state: State, start: Start, durable_homes: frozenset[Slot]) -> bool:
         """Whether this node must record on disk that it has the slot's data before it may start the container."""
-        if state.format < formats.HOMES or not state.has_data(start.slot):
+        if not state.has_data(start.slot):
             return False
         home = data_on(state, self._node.node).get(start.slot)
         return (

@@ -16,9 +16,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from gary import formats
 from gary.core.deployments.data.data_places import is_abandoned
-from gary.core.deployments.data.home_nodes import home_of, may_adopt, may_have_written
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, home_of, may_adopt, may_have_written
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.move_records import MoveResult
 from gary.core.deployments.data.restores import missing_files
@@ -55,7 +54,7 @@ class WriteWatch:
             for own in state.promises
             if own.node == node and (own.has_anonymous_data or own.is_stopped or own.slot in mounted)
             if own.is_unwritten or (own.slot not in state.adopted and _has_slot(state, own))
-            if state.format >= formats.HOMES and may_adopt(state, own.slot)
+            if may_adopt(state, own.slot)
             if own.slot not in missing_files(state, node)
         ]
 
@@ -162,6 +161,10 @@ def bind_to_lost_node(state: State, node: NodeId, draft: Draft) -> None:
         if slot not in state.adopted and may_adopt(state, slot) and not state.has_data(slot):
             draft.adopt(slot, has_volumes=True)
             draft.move(Move(slot, state.next_turn(slot), node))
+    for slot in (promise.slot for promise in state.promises_of(node)):
+        is_recorded = slot in state.home_by_slot or slot in state.latest_moves
+        if not is_recorded and home_of(state, slot) == node:
+            draft.move(Move(slot, GUESSED_TURN, node))
 
 
 def _awaiting(state: State, node: NodeId) -> Iterator[Slot]:

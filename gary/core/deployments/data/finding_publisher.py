@@ -6,7 +6,6 @@ from collections.abc import Collection
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from gary import formats
 from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.data.restores import missing_files
 from gary.core.deployments.documents.document_sync import Replication
@@ -32,7 +31,7 @@ class FindingPublisher:
     def publish(self, of_gate: Collection[DataFinding], wake_up: WakeUp) -> None:
         """Write this node's findings to the document, if they have changed. Compose has the data of a take-over."""
         here, state = self._node, self._replication.state
-        if state.take_over or state.format < formats.UNKNOWN_KEYS:
+        if state.take_over:
             return
         published = {each for each in state.data_findings if each.node == here.node}
         restoring = missing_files(state, here.node) if of_gate else ()

@@ -76,11 +76,12 @@ def demoted_home(state: State, node: NodeId, slot: Slot) -> Home | None:
 def _has_written(state: State, promise: Promise) -> bool:
     """Whether the promise's node may have data for the slot although it has no home record.
 
-    Documents in the format of Gary 0.1 have no home records, so there any node that promised the slot may have data.
+    Format 1 has no home records, so any promise from that time counts (see ``format_floor``).
     """
     if (promise.node, promise.slot) in state.releases:
         return False
-    return state.format == formats.FIRST or promise.once_healthy or promise.state is PromiseState.HEALTHY
+    is_early = state.format == formats.FIRST or promise.claim in state.early_claims
+    return is_early or promise.once_healthy or promise.state is PromiseState.HEALTHY
 
 
 def may_adopt(state: State, slot: Slot) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
-from gary import formats
 from gary import spec as specs
 from gary.core.deployments.containers.reconciler import (
     Containers,
@@ -40,7 +39,7 @@ def record_home(
 ) -> None:
     """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
     node, slot, service = here.node, promise.slot, state.promised(promise)
-    if state.format < formats.HOMES or service is None:
+    if service is None:
         return
     if not state.has_data(slot):
         _follow_unbound_slot(state, promise, draft)
@@ -127,7 +126,7 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
             draft.locate(Location(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
-    has_record = state.format >= formats.HOMES and (state.has_data(slot) or slot in state.home_by_slot)
+    has_record = state.has_data(slot) or slot in state.home_by_slot
     if has_record:
         draft.move(Move(slot, state.next_turn(slot), to))
     if not has_record or slot in state.bound_by_adoption:
@@ -197,8 +196,6 @@ class RetainedDataReport:
     def record(self, draft: Draft) -> None:
         """Record which slots have data on this node from an earlier membership or deployment of this name."""
         state, here = self._replication.state, self._node.node
-        if state.format < formats.HOMES:
-            return
         retained = self._node.retained_data.of(self._id)
         report_retained(state, here, retained, draft)
         for slot in () if retained else slots_with_leftover_data(state, here):
@@ -206,11 +203,7 @@ class RetainedDataReport:
 
     def hand_over(self, now: float) -> None:
         """Write this node's leftover data to the document, and drop the local record once all members have it."""
-        if (
-            self._is_reporting
-            or self._replication.state.format < formats.HOMES
-            or not self._node.retained_data.of(self._id)
-        ):
+        if self._is_reporting or not self._node.retained_data.of(self._id):
             return
         draft = self._replication.document.draft()
         self.record(draft)

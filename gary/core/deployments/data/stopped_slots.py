@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import replace
 
-from gary import formats
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.identity import NodeId, Slot
@@ -18,7 +17,7 @@ from gary.identity import NodeId, Slot
 def mark_if_stopped(state: State, stated: Promise, anonymous: Container[Slot], draft: Draft) -> Promise:
     """Return the promise to write in place of ``stated``. ``anonymous``: the slots with anonymous volumes here."""
     slot = stated.slot
-    if stated.state is not PromiseState.WITHDRAWN or slot not in anonymous or state.format < formats.HOMES:
+    if stated.state is not PromiseState.WITHDRAWN or slot not in anonymous:
         return stated
     is_home_known_to_all = state.has_data(slot) and slot not in state.bound_by_adoption
     if state.wants(slot) or state.service(slot) is None or is_home_known_to_all:

@@ -17,7 +17,8 @@ network. The facts are decoded into a ``state.State``.
   operators/<instance>/<key>             an operator that may manage the instance through non-member nodes; by
                                          any member, which records its own id
   breaks/<node>, carried/<node>/...      see ``document_entries``; only by <node>
-  formats/<node>                         the format that <node> found all members can read; only by <node>
+  formats/<node>                         the format to which <node> has raised the document; only by <node>
+  early/<node>                           see ``format_floor``; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
   takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``anonymous_volumes``; only by <node>
   findings/<node>                        see ``data_findings``; only by <node>
@@ -72,6 +73,7 @@ from gary.core.deployments.documents.document_entries import (
     CALLING,
     CARRIED,
     DRILLS,
+    EARLY,
     ENDINGS,
     FINDINGS,
     FORMATS,
@@ -120,6 +122,7 @@ from gary.core.deployments.documents.fact_values import (
     read_adoption,
     read_calling,
     read_copy_of_home,
+    read_early_claims,
     read_failure_record,
     read_findings,
     read_format,
@@ -295,6 +298,7 @@ class Document:
             grants=dict(registers(OPERATORS, read_grant)),
             malformed=malformed + len(self._decoded.unreadable),
             format=format,
+            early_claims=frozenset(claim for claims in registers(EARLY, read_early_claims) for claim in claims),
             void_lamport=max((lamport_in(raw) for raw in self._void_promises(facts)), default=0),
         )
         return state, facts

@@ -11,7 +11,6 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from crdt import CorruptReplica, Exchange, Outgoing
-from gary import formats
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import (
     changes_allowed,
@@ -181,7 +180,7 @@ class Replication:
         assumed that it still can.
         """
         format = self.state.format
-        return format == formats.FIRST or (self._node.cluster.reads(node) or format) >= format
+        return (self._node.cluster.reads(node) or format) >= format
 
     def _membership_of(self, node: NodeId) -> Fact | None:
         return self.document.facts.get((MEMBERS, node))
@@ -233,8 +232,7 @@ class Replication:
             self._node.advertising.reservations.invalidate(self._id)
         self.durable_promises &= self._promised()
         self.durable_homes &= self._homes()
-        needs = self._node.upgrade.needs(self.state.format) if writes else ()
-        self._outbox.add((*needs, *writes), durable)
+        self._outbox.add(writes, durable)
         if self._appended >= CHANGES_PER_SNAPSHOT:
             self.save(now)
 

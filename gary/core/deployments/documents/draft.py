@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Container, Mapping, Sequence
 
-from gary import formats, roles
+from gary import roles
 from gary import spec as specs
 from gary.core.deployments.data import backup_records
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
@@ -31,6 +31,7 @@ from gary.core.deployments.documents.document_entries import (
     CALLING,
     CARRIED,
     DRILLS,
+    EARLY,
     ENDINGS,
     EPOCH,
     FINDINGS,
@@ -109,7 +110,7 @@ from gary.core.deployments.networks.addresses import (
 from gary.core.deployments.networks.routing import encode_routing
 from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
 from gary.core.failover.records import GroupEntry, encode_entry
-from gary.identity import Generation, NodeId, Slot
+from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Spec
 
 
@@ -143,8 +144,11 @@ class Draft:
         self._writes[META, EPOCH] = pack(epoch)
 
     def raise_format(self, format: int) -> None:
-        """Record that all members can read format version ``format``, so the document may use it from now on."""
+        """Record that the document may use ``format`` from now on."""
         self._writes[FORMATS, self._node] = pack(format)
+
+    def record_early_claims(self, claims: Sequence[Claim]) -> None:
+        self._writes[EARLY, self._node] = pack([[claim.lamport, claim.node] for claim in claims])
 
     def invalidate_promises(self) -> None:
         """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""
@@ -193,13 +197,9 @@ class Draft:
         """Copy a fact from an earlier epoch of the document into this one."""
         self._writes[CARRIED, f"{self._node}/{place[0]}/{place[1]}"] = encode_carried(fact)
 
-    def deploy(self, generation: Generation, spec: Spec, format: int = formats.FIRST) -> None:
-        """Add a new generation with ``spec``. The document's ``format`` is raised if the spec needs a newer one."""
+    def deploy(self, generation: Generation, spec: Spec) -> None:
         assert generation.author == self._node
         self._writes[SPECS, str(generation)] = specs.encode(spec)
-        needed = specs.needed_format(spec)
-        if needed > format:
-            self.raise_format(needed)
 
     def record_history(self, record: HistoryRecord) -> None:
         assert record.generation.author == self._node

@@ -167,6 +167,10 @@ def read_format(key: str, raw: bytes) -> int:
     return format
 
 
+def read_early_claims(key: str, raw: bytes) -> tuple[Claim, ...]:
+    return tuple(Claim(_count(lamport), _node(node)) for lamport, node, *_ in unpack(raw))
+
+
 def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
     role, inviter, *_ = unpack(raw)
     if not isinstance(role, str):

@@ -1,10 +1,7 @@
-"""What waits until all members of the deployment are upgraded: a newer document format, and a deploy that needs it.
+"""Read a deploy that an earlier Gary has stored on this node, because some members were too old to read its spec.
 
-The spec is stored on the disk of the node that received the deploy. That node writes it into the document as soon as
-all members can read it, and drops it if another deploy comes first.
-
-The node may be downgraded meanwhile, and an older Gary must not deploy a spec that it cannot read. Gary 0.1 ignores the
-record. Gary 0.2 ignores it if it cannot parse the generation, so from format 3 on the format precedes the generation.
+Every member can read it now, so it is applied when the deployment is loaded. From format 3 on, the record has the
+spec's format before the generation.
 """
 
 from __future__ import annotations
@@ -13,28 +10,17 @@ from dataclasses import dataclass
 
 from gary import formats
 from gary import spec as specs
-from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import State
-from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.scheduling.assignment import live_members
-from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.stored import stored_records
-from gary.identity import DeploymentId, Generation, NodeId, rendezvous
+from gary.identity import Generation
 from gary.spec import Spec, SpecError
-from gary.storage.base import Write
 
 
 @dataclass(frozen=True, slots=True)
 class PendingDeploy:
-    """A spec that waits for node upgrades before it is deployed, and the generation that it will become."""
+    """A spec, and the generation that it will become."""
 
     generation: Generation
     spec: Spec
-
-    def write(self, deployment: DeploymentId) -> Write:
-        format = specs.needed_format(self.spec)
-        generation = f"format={format} {self.generation}" if format >= formats.PENDING_FORMAT else self.generation
-        return stored_records.put_waiting(deployment, str(generation), specs.encode(self.spec))
 
 
 def pending_deploy_in(raw: bytes) -> PendingDeploy | None:
@@ -49,18 +35,3 @@ def pending_deploy_in(raw: bytes) -> PendingDeploy | None:
         return PendingDeploy(Generation.parse(generation), specs.decode(stored[1]))
     except (ValueError, SpecError):
         return None
-
-
-def raise_format(here: MemberNode, state: State, view: ClusterView, draft: Draft) -> None:
-    """Switch the document to the new format once the cluster upgrade is finished and all members can read it."""
-    settled = min(here.upgrade.settled, formats.AUTOMATIC)
-    if state.format >= settled or unable_to_read(here, state, settled):
-        return
-    if rendezvous(str(settled), live_members(state, view))[:1] == [here.node]:
-        draft.raise_format(settled)
-
-
-def unable_to_read(here: MemberNode, state: State, format: int) -> tuple[NodeId, ...]:
-    """Return the members whose Gary version is not known to read document format ``format``."""
-    holders = state.holders if format > state.format else ()
-    return tuple(node for node in holders if here.cluster.reads(node) < format)

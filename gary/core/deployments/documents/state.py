@@ -261,6 +261,8 @@ class State:
     """Whether a slot's anonymous volumes are its data. Only a take-over records that they are not."""
     memory_records: tuple[MemoryRecord, ...] = ()
     adjustments: tuple[Adjustment, ...] = ()
+    early_claims: frozenset[Claim] = frozenset()
+    """The claims to slots with data that were made in format 1, when containers started without a home record."""
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.documents.document_sync import Replication
-from gary.core.deployments.documents.pending_deploy import PendingDeploy, unable_to_read
+from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.generations.adjustments import MERGE, due_merge
 from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
 from gary.core.deployments.generations.generation_clocks import clock_for
@@ -21,7 +21,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.core.stored import stored_records
 from gary.identity import DeploymentId, Generation, rendezvous
-from gary.spec import Spec, SpecError, needed_format
+from gary.spec import Spec, SpecError
 from gary.spec.external import external_files
 
 STEP_IN_S = 3.0
@@ -29,7 +29,7 @@ RANKS_MAX = 10
 
 
 class AutomaticDeploys:
-    """``pending``: a spec that was deployed on this node and waits until all members are upgraded to read it."""
+    """``pending``: a stored deploy that the first evaluation applies."""
 
     def __init__(
         self,
@@ -55,8 +55,6 @@ class AutomaticDeploys:
         if pending is None or state.effective is None:
             return
         if pending.generation not in state.specs and state.effective.order < pending.generation.order:
-            if unable_to_read(self._node, state, needed_format(pending.spec)):
-                return
             draft = self._replication.document.draft()
             add_generation(draft, state, self._view(), pending.generation, pending.spec, self._cause("deploy"))
             self._replication.write(draft, now)

@@ -6,9 +6,9 @@ from collections.abc import Container
 from itertools import pairwise
 from typing import Final
 
-from gary import formats
 from gary import spec as specs
 from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
 from gary.core.deployments.generations.adjustments import COMMANDS, MERGE, adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
@@ -42,9 +42,8 @@ def add_generation(
 
     ``named``: the services that the command is for.
     """
-    draft.deploy(generation, spec, state.format)
-    if state.format < formats.HISTORY:
-        return
+    raise_format(state, draft)
+    draft.deploy(generation, spec)
     _fix_numbers(draft, state, generation.instance)
     if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view)

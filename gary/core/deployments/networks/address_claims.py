@@ -20,7 +20,6 @@ from ipaddress import IPv4Network
 from itertools import chain, islice
 from types import MappingProxyType
 
-from gary import formats
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
@@ -98,7 +97,7 @@ def claims(
     claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
     host, so its networks must stay here despite a conflict.
     """
-    if state.format < formats.NETWORKS or not state.networks or state.effective is None:
+    if not state.networks or state.effective is None:
         return Claims()
     is_first = next((caller for caller in failover_order(state, view, "") if caller not in lacking), "") == view.node
     keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))

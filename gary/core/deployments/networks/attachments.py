@@ -10,7 +10,6 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from gary import formats
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.data.home_nodes import network_owner
 from gary.core.deployments.documents.draft import Draft
@@ -85,7 +84,7 @@ def network_attachments(
             else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
         )
     networks = here.networks
-    if not networks.are_on or state.format < formats.NETWORKS:
+    if not networks.are_on:
         return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
     if reason := _range_conflict(id, here, state, service, may_move=True):
         return NetworkAttachments(missing=reason)

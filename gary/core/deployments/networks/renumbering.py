@@ -17,7 +17,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
 
-from gary import formats
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_allocation import is_occupied
@@ -85,9 +84,8 @@ class Renumbering:
         is_asked_again = earlier is not None and earlier[0] == assignment
         reason = self.reason_to_decline(state, view, assignment, service, is_last_resort=is_asked_again)
         if not reason and not assignment.places and view.node in view.faults:
-            # A sender that knows of faults has tried the other nodes first.
-            is_last = is_asked_again or self._node.cluster.reads(sender) >= formats.HOST_FAULTS
-            reason = fault_objection(view, view.node, service, assignment.holder, is_last_resort=is_last)
+            # The sender has tried the other nodes first.
+            reason = fault_objection(view, view.node, service, assignment.holder, is_last_resort=True)
         if reason and not is_asked_again:
             self._declined[sender, assignment.slot] = assignment, now
         return reason
@@ -122,7 +120,7 @@ class Renumbering:
         ``promised``: the slots that are newly added in ``draft``. ``present``: those that have a container here.
         """
         networks = self._node.networks
-        if not networks.are_on or state.format < formats.NETWORKS:
+        if not networks.are_on:
             return
         if self._node.is_expelled:
             return  # The claims of an expelled node never count, so it would keep making new ones.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gary import formats
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.data.anonymous_volumes import bind_to_lost_node
@@ -82,16 +81,14 @@ class Departure:
         self._idle_since = None
         self._replication.cancel_leaving()
 
-    def consider(
-        self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp, *, has_pending_deploy: bool
-    ) -> None:
+    def consider(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
 
         A node that leaves the cluster does so as soon as it has handed everything over. Any other draining node stays a
         member, and keeps publishing the deployment's ports.
         """
         is_leaving = self._node.advertising.is_leaving
-        is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited or has_pending_deploy
+        is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited
         is_in_use = is_in_use or self._node.replicator.has_unlisted_copy(self._id)
         is_in_use = is_in_use or bool(run_data_on(self._state, self._node.node))
         is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
@@ -120,9 +117,7 @@ class Departure:
         """Whether a home has yet to replace this node as a voter. Two that left together would take its majority."""
         here, records = self._node, (entry.record for entry in self._state.group_entries.values())
         homes = {record.home for record in records if here.node in record.all_voters and not record.is_ended}
-        return any(
-            home in view.alive and here.cluster.reads(home) >= formats.LEAVING_VOTERS for home in homes - {here.node}
-        )
+        return any(home in view.alive for home in homes - {here.node})
 
     def leave(self, now: float) -> None:
         """Record that this node leaves the deployment. The document is deleted once the other members know."""

@@ -6,7 +6,6 @@ fault takes new work only if no other can. So a fault on all hosts moves nothing
 
 from __future__ import annotations
 
-from gary import formats
 from gary.core.deployments.data.home_nodes import is_stateful, slots_on_same_host
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -28,7 +27,7 @@ def is_movable(state: State, promise: Promise) -> bool:
     service count as data. Such a slot moves only as any failing one does, once its container has stopped.
     """
     service = state.promised(promise)
-    if service is None or state.spec is None or service.mode is Mode.GLOBAL or state.format < formats.HOMES:
+    if service is None or state.spec is None or service.mode is Mode.GLOBAL:
         return False
     runs_once = is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
     if (runs_once and not service.schedule) or promise.reason_code is ReasonCode.COMPLETED:

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from gary import formats
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot, promised_container
 from gary.core.deployments.data.data_places import is_abandoned, stored_data
@@ -201,7 +200,7 @@ class Handover:
         elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
             stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
         has_data = (slot in self.anonymous or slot in self._caches) and (slot in self._written or stated.once_healthy)
-        marks = has_data and state.format >= formats.HOMES, self.must_reserve(state, slot)
+        marks = has_data, self.must_reserve(state, slot)
         if marks == (stated.has_anonymous_data, stated.is_reserved):
             return stated
         return replace(stated, has_anonymous_data=marks[0], is_reserved=marks[1])
@@ -216,10 +215,10 @@ class Handover:
             return True
         if slot in self.anonymous and not state.has_data(slot) and may_adopt(state, slot):
             own = state.promise(self._node.node, slot)
-            if state.format >= formats.HOMES and not (own and own.is_unwritten):
+            if not (own and own.is_unwritten):
                 return True
         advertising = self._node.advertising
-        if not advertising.is_draining or advertising.is_leaving or state.format < formats.HOMES:
+        if not advertising.is_draining or advertising.is_leaving:
             return False
         return self.is_stateful(state, slot) and not is_stateful(state, slot, ())
 

@@ -17,7 +17,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from gary import formats
 from gary.core.deployments.containers.kept_containers import keepers
 from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, places, uses_data
@@ -499,7 +498,7 @@ class Recruitment:
             if node == view.node or node in self._asked:
                 continue
             room = self._node.cluster.advertised(node)
-            can_read = state.format == formats.FIRST or self._node.cluster.reads(node) >= state.format
+            can_read = self._node.cluster.reads(node) >= state.format
             reasons = {
                 vacancy.slot: _unfit(vacancy, needed, node, room) if can_read else TOO_OLD for vacancy, needed in needs
             }

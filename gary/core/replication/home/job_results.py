@@ -11,7 +11,6 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from gary import formats
 from gary.core.deployments.containers.restart_backoff import run_id
 from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.documents.state import PromiseState
@@ -131,8 +130,6 @@ class JobResults:
         request.send_at = group.now + (STALLED_RESEND_S if request.answer is Kind.STALLED else RESEND_S)
         if home == group.here.node:
             self._serve(home, request.number, request.since)
-        elif 0 < group.here.cluster.reads(home) < formats.FLUSHES:
-            request.answer = Kind.FLUSHED if request.since == group.record.term else Kind.LOST
         elif home in group.here.cluster.alive:
             group.send({home}, Kind.FLUSH, request.number, since=request.since)
         group.wake(request.send_at)

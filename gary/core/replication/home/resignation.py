@@ -14,7 +14,6 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from gary import formats
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
@@ -310,8 +309,6 @@ class _Attempt(Handover):
             node
             for node in ranked_holders(group, since=group.now - 3 * RENEW_S)
             if is_worth_moving(self.cause.grade, group.fitness(node).grade, is_running=self._was_serving)
-            # An older node reports no faults, and may have the same one.
-            if not self._was_serving or group.here.cluster.reads(node) >= formats.RESIGNATIONS
         ]
 
     def can_be_replaced(self) -> bool:

@@ -85,15 +85,13 @@ class Host:
         return found
 
 
-def application(
-    nodes: Sequence[NodeId], *services: Service, format: int = formats.NETWORKS, networks: tuple[Network, ...] = ()
-) -> list[Host]:
+def application(nodes: Sequence[NodeId], *services: Service, networks: tuple[Network, ...] = ()) -> list[Host]:
     """Return one host per node. All are members, the first has deployed the application, and none has claims yet."""
     hosts = [Host(Copy(node)) for node in nodes]
     first, generation = hosts[0].copy, Generation(INSTANCE, 1 << 16, nodes[0])
     wanted = replace(spec(*(services or (service(replicas=9),))), networks=networks)
     write(first, lambda draft: draft.deploy(generation, wanted))
-    write(first, lambda draft: draft.raise_format(format))
+    write(first, lambda draft: draft.raise_format(formats.FLOOR))
     for host in hosts:
         hear(host.copy.document, first.document)
         write(host.copy, lambda draft: draft.stay(nodes[0]))

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from gary import formats
 from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
 from gary.core.deployments.deployment import Deployment
@@ -544,8 +543,7 @@ def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_start
     data = Mount(MountType.VOLUME, "data", "/data")
     database = service("db", mounts=(data,), partition=Partition.HOLD)
     reader = service("reader", mounts=(replace(data, read_only=True),))
-    members[A].write(lambda draft: draft.raise_format(formats.HOMES))
-    members[A].write(lambda draft: draft.deploy(G2, spec(database, reader, resilience=1), formats.HOMES))
+    members[A].write(lambda draft: draft.deploy(G2, spec(database, reader, resilience=1)))
     members[A].write(lambda draft: draft.invite(C))
     talk({A: members[A], B: members[B]})
     old = members[A].document.replica.save()
@@ -576,8 +574,7 @@ def test_a_yielding_slot_stays_while_a_slot_that_shares_its_data_runs_here() -> 
     data = Mount(MountType.VOLUME, "data", "/data")
     database = service("db", mounts=(data,), partition=Partition.HOLD)
     reader = service("reader", mounts=(replace(data, read_only=True),))
-    member.write(lambda draft: draft.raise_format(formats.HOMES))
-    member.write(lambda draft: draft.deploy(G2, spec(database, reader, resilience=1), formats.HOMES))
+    member.write(lambda draft: draft.deploy(G2, spec(database, reader, resilience=1)))
     given_up = replace(promise(A, "db/1", generation=G2), state=PromiseState.STARTING, yielding=True)
     member.write(lambda draft: (draft.promise(promise(A, "reader/1", generation=G2)), draft.promise(given_up)))
     member.has_engine = True

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
+from gary import formats
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS, Place, register
@@ -140,26 +141,8 @@ def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names
 # A document format that some members cannot read
 
 
-def test_a_document_moves_to_the_format_of_the_cluster_once_all_holders_can_read_it() -> None:
-    members = group(A, B, C)
-    for member in members.values():
-        member.settled, member.older = 2, frozenset({C})
-    later(members, 1.0)
-    talk(members)
-    assert {member.document.state.format for member in members.values()} == {1}
-    changes = members[A].document.replica.change_count
-    for member in members.values():
-        member.older = frozenset()
-    later(members, 1.0)
-    talk(members)
-    assert {member.document.state.format for member in members.values()} == {2}
-    assert members[A].document.replica.change_count == changes + 1, "only one member writes the new format"
-
-
 def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_document() -> None:
     members = group(A, B, C)
-    members[A].write(lambda draft: draft.raise_format(2))
-    talk(members)
     for member in members.values():
         member.older = frozenset({C})
     members[A].write(lambda draft: draft.promise(replace(members[A].keeps, reason="news")))
@@ -172,7 +155,7 @@ def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_do
         members[to].hear(C, message)
     members[A].deployment.replication.received_behind(C, Behind(ID, 0), members[A].now)
     sent = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
-    assert TooOld(ID, 2) in sent
+    assert TooOld(ID, formats.FLOOR) in sent
     assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in sent)
 
 

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import FactReader
 from gary.core.deployments.documents.state import PromiseState, Role, State
@@ -31,7 +30,6 @@ from gary.core.deployments.networks.addresses import (
     SubnetClaim,
     VirtualClaim,
 )
-from gary.core.deployments.networks.host_networks import private_networks
 from gary.core.messaging.messages import Acceptance, Invitation
 from gary.identity import Generation, NodeId
 from gary.spec import Network, RuntimeName
@@ -397,13 +395,13 @@ def test_host_network_and_process_services_get_no_addresses() -> None:
 # When members claim
 
 
-def test_members_claim_addresses_once_the_format_allows_it_and_then_stop_writing() -> None:
+def test_members_claim_addresses_once_they_have_networks_and_then_stop_writing() -> None:
     members = group(A, B, C)
     later(members, 1.0)
     talk(members)
     assert members[A].document.state.addresses == ()
     for member in members.values():
-        member.settled, member.has_networks = formats.NETWORKS, True
+        member.has_networks = True
     for _ in range(4):
         later(members, 1.0)
         talk(members)
@@ -421,8 +419,7 @@ def with_a_vacant_slot() -> dict[NodeId, Member]:
     """Return members A and B, which run one slot each. web/3 is unassigned."""
     members = group(A, B)
     for member in members.values():
-        member.settled, member.has_networks = formats.NETWORKS, True
-    members[A].write(lambda draft: draft.raise_format(formats.NETWORKS))
+        member.has_networks = True
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3))))
     talk(members)
     return members
@@ -467,14 +464,7 @@ def test_accepting_a_slot_claims_its_address_in_the_same_change() -> None:
     assert members[B].document.replica.change_count == before + 1
 
 
-# Older formats and malformed claims
-
-
-def test_nothing_is_claimed_in_a_document_that_an_older_gary_may_read() -> None:
-    (host,) = application([A], format=formats.NETWORKS - 1)
-    host.keep("web/1")
-    assert host.claim() == Claims()
-    assert private_networks(host.state, view(), ID, ()) == ()
+# Malformed claims
 
 
 @pytest.mark.parametrize(
