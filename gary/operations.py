@@ -336,6 +336,9 @@ SEARCH_DATA = Operation("search_data", {_NODE: "data_choice.host_report:answer"}
 
 # Images and files
 
+EARLIER_IMAGES = Operation(
+    "earlier_images", {_NODE: "images.earlier_images:answer"}, "", Field("id", text(512)), Field("keys", strings)
+)
 _ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand", mapping, None))
 _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
 _RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None), _USE_DATA, _NEW_DATA)

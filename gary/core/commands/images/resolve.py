@@ -21,6 +21,7 @@ from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import parse_spec
 from gary.core.commands.earlier_specs import check_name_available
 from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
+from gary.core.commands.images.earlier_images import earlier_images
 from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
 from gary.core.commands.images.member_engines import (
@@ -72,11 +73,12 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.responder)
     state = State() if deployment is None else deployment.state
-    # A service that is not deployed yet has no image to keep.
-    kept = {service: running for service, running in kept.items() if running or service in state.services}
+    earlier = await earlier_images(here, state, spec) if command.operation is ops.RESOLVE else {}
+    # A service that was never deployed has no image to keep.
+    kept = {name: running for name, running in kept.items() if running or name in state.services or name in earlier}
     is_in_doubt = command.operation is ops.RESOLVE and not state.drill and reason_to_doubt(here, command, spec.name)
     added = {each.name for each in spec.services if is_in_doubt and each.image} - state.services.keys()
-    resolution = _Resolution(context, state, client_images, blobs, kept, added)
+    resolution = _Resolution(context, state, client_images, blobs, kept, added, earlier)
     # What a member's engine has under a name may be the image of another application.
     unknown = ImageSources(members={} if command.is_confined else None)
     sources = {
@@ -156,6 +158,7 @@ class _Resolution:
         blobs: Sequence[Blob],
         kept: KeptImages,
         inspected: Collection[str],
+        earlier: Mapping[str, Pin],
     ) -> None:
         self.declared: dict[str, tuple[str, ...]] = {}
         """The volumes of each service's image, as far as the lookups have shown them."""
@@ -164,6 +167,7 @@ class _Resolution:
         self._client_images = at_hand
         self._kept = kept
         self._inspected = inspected
+        self._earlier = earlier
         self._moved_tags: dict[str, Json] = {}
         self._services: dict[str, Json] = {}
         self._volumes: dict[str, list[str] | None] = {}
@@ -175,13 +179,13 @@ class _Resolution:
     ) -> None:
         """Resolve the ``requests`` for one image name, and look for its volumes where they matter."""
         here, name = self._context.here, requests[0].service.image
-        by_tag = [request for request in requests if request.service.name not in self._kept]
+        by_tag = [self._with_earlier(request) for request in requests if request.service.name not in self._kept]
         results = await look_up(self._context, by_tag, found, login) if by_tag else {}
         for request in requests:
-            service = request.service
+            service, earlier = request.service, self._earlier.get(request.service.name)
             if service.name in self._kept:
-                results[service.name] = await keep(here, self._state, request, self._kept[service.name])
-            elif not found.is_built and (moved := moved_tag(self._state, service, results[service.name])):
+                results[service.name] = await keep(here, self._state, request, self._kept[service.name], earlier)
+            elif not found.is_built and (moved := moved_tag(self._state, service, results[service.name], earlier)):
                 self._moved_tags[service.name] = moved
         self._record(name, results)
         users: dict[Image, list[str]] = {}
@@ -199,6 +203,11 @@ class _Resolution:
         by_service = {service: volumes[image] for image, services in users.items() for service in services}
         self._volumes |= {service: paths for service, paths in by_service.items() if service in self._volumes}
         self.declared |= {service: tuple(paths) for service, paths in by_service.items() if paths is not None}
+
+    def _with_earlier(self, request: ImageRequest) -> ImageRequest:
+        """Let ``pull_policy: missing`` keep the image that wrote the data, if any host can pull it."""
+        earlier = self._earlier.get(request.service.name)
+        return replace(request, former=earlier) if earlier and earlier.origin is Origin.PUBLIC else request
 
     def _record(self, name: str, results: Mapping[str, ResolvedImage]) -> None:
         for service, resolved in results.items():
