@@ -160,9 +160,13 @@ class Node:
             expelled=self.standing.ledger.expulsions,
             versions=settings.speaks,
         )
-        self.outbox = Outbox(self.swim, self.clock, self.perform_swim)
+        self.outbox = Outbox(self.swim, self.clock, self.perform_swim, lambda node: node in self.cluster.refused)
         self.requests = Requests(
-            self.outbox.send, self.next_number, self.clock.after, lambda node: self.cluster.round_trip_s([node])
+            self.outbox.send,
+            self.next_number,
+            self.clock.after,
+            lambda node: self.cluster.round_trip_s([node]),
+            lambda node: self.cluster.refusal(node),
         )
         self.key_access = KeyAccess(self.standing, self.clock, self.check_access, self._state_of)
         self.commands = Commands(self)

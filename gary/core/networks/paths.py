@@ -162,7 +162,7 @@ class Paths:
         if node == self._node or self._probed_until(node) <= self._clock.now:
             return False
         profile = cluster.profile(node)
-        return profile is not None and profile.tunnel_port > 0
+        return profile is not None and profile.tunnel_port > 0 and node not in cluster.refused
 
     def _probed_until(self, node: NodeId) -> float:
         if node in self._cluster.alive or node in self._cluster.awaited:

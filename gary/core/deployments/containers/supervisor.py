@@ -47,6 +47,7 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
+from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
 from gary.core.deployments.data.data_check import missing_data
 from gary.core.deployments.data.data_moves import awaits_switch, paused_slots
 from gary.core.deployments.data.data_places import data_on
@@ -128,6 +129,7 @@ class SlotSupervisor:
         self._outages = Outages(here, lambda: replication.is_synced_with_all)
         self._manual_stops = ManualStops(id, here, self._operations)
         self._dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
+        self._unconfirmed = UnconfirmedSlots(replication.durable_promises)
         self._ran_on_hold: set[Slot] = set()
         """The slots that were running while this node was on hold. They are restarted as usual."""
         self._last_errors: dict[Slot, str] = {}
@@ -228,6 +230,10 @@ class SlotSupervisor:
         if self._node.is_on_hold:
             present = (container for each in containers.values() for container in each)
             self._ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
+        if self._unconfirmed.slots:
+            is_refusing = bool(self._node.cluster.refused_members(state))
+            is_synced = self._replication.is_synced_with_all
+            self._unconfirmed.observe(containers, now, wake_up, is_refusing=is_refusing, is_synced=is_synced)
         stopped = self._observe_manual_stops(state, containers)
         own_slots, paused = set(), self.paused(state)
         self._uncopied = {}
@@ -562,6 +568,8 @@ class SlotSupervisor:
         """Return the dependency or network that the container waits for before it can start; empty if there is none."""
         if self._node.is_on_hold and (service.schedule or promise.slot not in self._ran_on_hold):
             return waiting_for("other nodes to accept this node's certificate; see 'gary doctor'")
+        if self._unconfirmed.must_wait(state, view, promise.slot, service):
+            return waiting_for("the upgrade of an older node, which may run it; see 'gary doctor'")
         if state.take_over:
             error = f": {self.take_over.error}" if self.take_over and self.take_over.error else ""
             return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]

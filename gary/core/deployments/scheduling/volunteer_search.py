@@ -354,6 +354,9 @@ class Recruitment:
         for slot, assignment in needed.items():
             if not state.is_understood(slot):
                 continue  # Members with a newer Gary that understands the service will place it.
+            if view.refused_members and not assignment.places:
+                self._vacant_since.pop(slot, None)
+                continue  # They may have placed it, and cannot say so.
             if state.take_over and slot in state.take_over.slots:
                 continue  # Its host takes it without an offer, because Compose still has its ports.
             if slot in self._slots_invited:
