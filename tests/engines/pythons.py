@@ -20,6 +20,25 @@ from tests.engines.releases import INSTALL_TIMEOUT_S, REPOSITORY, Release, Relea
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
 INSTALLED = REPOSITORY / "build" / "pythons"
+LIBRARY_TESTS = {
+    ("typer", "rich"): ("tests/gary/cli",),
+    ("aiohttp", "aiodocker", "prometheus-client"): ("tests/gary/api", "tests/gary/runtime"),
+    ("pyyaml",): ("tests/gary/compose",),
+    ("cronsim",): ("tests/gary/spec/test_schedules.py", "tests/gary/core/deployments/test_scheduled_runs.py"),
+    ("msgpack", "automerge"): (
+        "tests/crdt",
+        "tests/gary/core/deployments/test_document.py",
+        "tests/gary/core/test_messages.py",
+        "tests/gary/core/test_records.py",
+        "tests/gary/spec/test_codec.py",
+        "tests/gossip/test_fuzz.py",
+        "tests/gossip/test_messages.py",
+    ),
+    ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/test_nng_tls.py"),
+    ("apprise", "requests"): ("tests/gary/daemon/test_notifier.py",),
+    ("pynacl",): ("tests/gary/core/trust",),
+}
+"""The tests that exercise each group of libraries."""
 
 _AGENT_LOCK = REPOSITORY / "requirements-agent.lock"
 _LOCK = REPOSITORY / "requirements.lock"

@@ -13,16 +13,16 @@ import os
 import shutil
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from tests.engines.engines import request
 from tests.engines.hosts import in_parallel
 from tests.engines.loop_devices import losing_writes
 from tests.engines.namespaces import NETWORK, Machine, Process, Switch, address, workspace
-from tests.installing.debian import CLEAN, attempt, run, write_files
+from tests.installing.debian import CLEAN, attempt, copy_system, run, write_files
 
-WAIT_S = 120.0
 CLIENT = 100
 """The number of the machine outside the cluster."""
 _REBOOTS = 133
@@ -37,11 +37,20 @@ Type=oneshot
 RemainAfterExit=yes
 ExecStart=mount --rbind /dev/.block {_BLOCK}
 """
+_INTERFACE = f"""\
+auto eth0
+iface eth0 inet static
+ address {{}}/24
+ gateway {NETWORK}.254
+ pre-up sysctl net.ipv4.conf.all.rp_filter=1
+"""
 T = TypeVar("T")
 
 
 class BootedHost:
-    """The host ``name``. ``root`` is its disk."""
+    """The host ``name``. ``root`` is its disk. It filters reverse paths strictly, as hardened servers do."""
+
+    wait_s = 120.0
 
     def __init__(self, switch: Switch, directory: Path, number: int) -> None:
         self.number = number
@@ -53,26 +62,31 @@ class BootedHost:
         self._cgroup = Path(cgroups, directory.name, self.name)
         # With only cgroup v2, Docker uses the systemd driver, as on a real Debian. nspawn leaves locks in /run.
         self._machine = Machine(f"mount --bind {cgroups} /sys/fs/cgroup; mount -t tmpfs run /run")
-        self._nspawn: Process | None = None
+        self._process: Process | None = None
         self._systemd_pid = 0
 
     def __repr__(self) -> str:
         return self.name
 
     def copy_system(self, system: Path, hosts: int) -> None:
-        run("cp", "--archive", "--reflink=auto", system, self.root)
-        names = "".join(f"{address(number)} node-{number}\n" for number in range(1, hosts + 1))
-        interface = f"auto eth0\niface eth0 inet static\n address {address(self.number)}/24\n gateway {NETWORK}.254\n"
+        self._copy_and_name(system, hosts)
         # Loop numbers belong to the whole machine, and no udev creates their nodes.
         loops = "".join(f"b /dev/loop{number} 0600 - - - 7:{number}\n" for number in range(128))
+        settings = {
+            "etc/tmpfiles.d/loop.conf": f"c /dev/loop-control 0600 - - - 10:237\n{loops}",
+            "etc/systemd/system/loop-settings.service": _LOOP_SETTINGS,
+            "etc/systemd/system/sysinit.target.d/loop.conf": "[Unit]\nWants=loop-settings.service\n",
+        }
+        write_files(self.root, settings)
+
+    def _copy_and_name(self, system: Path, hosts: int) -> None:
+        copy_system(system, self.root)
+        names = "".join(f"{address(number)} node-{number}\n" for number in range(1, hosts + 1))
         settings = {
             "etc/hostname": f"{self.name}\n",
             "etc/machine-id": f"{uuid.uuid4().hex}\n",
             "etc/hosts": f"127.0.0.1 localhost\n{names}",
-            "etc/network/interfaces": interface,
-            "etc/tmpfiles.d/loop.conf": f"c /dev/loop-control 0600 - - - 10:237\n{loops}",
-            "etc/systemd/system/loop-settings.service": _LOOP_SETTINGS,
-            "etc/systemd/system/sysinit.target.d/loop.conf": "[Unit]\nWants=loop-settings.service\n",
+            "etc/network/interfaces": _INTERFACE.format(address(self.number)),
         }
         write_files(self.root, settings)
 
@@ -89,7 +103,7 @@ class BootedHost:
         environment = {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1", "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "network"}
         in_cgroup = _in_cgroup(Path("/sys/fs/cgroup", *self._cgroup.parts[-2:]))
         with self._console.open("ab") as console:
-            self._nspawn = self._machine.spawn([*in_cgroup, *self._boot_command()], console, environment)
+            self._process = self._machine.spawn([*in_cgroup, *self._boot_command()], console, environment)
         self._systemd_pid = self.eventually(self._find_systemd, "systemd runs")
         self.until("systemctl is-system-running --wait | grep -E 'running|degraded'")
         self.run("systemctl status networking loop-settings")
@@ -107,22 +121,22 @@ class BootedHost:
         ]
 
     def _find_systemd(self) -> int:
-        assert self._nspawn is not None
-        assert self._nspawn.exit_code is None, self.logs()
+        assert self._process is not None
+        assert self._process.exit_code is None, self.logs()
         if not (self._cgroup / "payload/init.scope").exists():
             return 0
-        return int(run("pgrep", "--parent", str(self._nspawn.pid), "--exact", "systemd"))
+        return int(run("pgrep", "--parent", str(self._process.pid), "--exact", "systemd"))
 
     def power_off(self) -> None:
         """Cut the power. Replicated data loses the writes that were not synced."""
-        if self._nspawn is None:
+        if self._process is None:
             self._machine.power_off()
             return
         self._switch.cut(self.number)
         with losing_writes(Path(f"/proc/{self._systemd_pid}/root").glob("var/lib/gary/replication/*/groups")):
             self._machine.power_off()
-        self._nspawn.wait(WAIT_S)
-        self._nspawn, self._systemd_pid = None, 0
+        self._process.wait(self.wait_s)
+        self._process, self._systemd_pid = None, 0
         for directory, _, _ in os.walk(self._cgroup, topdown=False):
             Path(directory).rmdir()
 
@@ -137,13 +151,19 @@ class BootedHost:
     @contextlib.contextmanager
     def rebooting(self) -> Iterator[None]:
         """Run ``systemctl reboot``, and run the block between the shutdown and the boot."""
-        assert self._nspawn is not None
+        assert self._process is not None
         self.run("systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot")
-        assert self._nspawn.wait(WAIT_S) == _REBOOTS, self.logs()
+        assert self._process.wait(self.wait_s) == _REBOOTS, self.logs()
         self._systemd_pid = 0
         self.power_off()
         yield
         self.power_on()
+
+    @contextlib.contextmanager
+    def unplugged(self) -> Iterator[None]:
+        self._switch.cut(self.number)
+        yield
+        self._switch.restore(self.number)
 
     def write(self, name: str, content: str) -> None:
         """Write a file in root's home directory."""
@@ -158,12 +178,17 @@ class BootedHost:
     def gary(self, arguments: str) -> Any:
         return json.loads(self.run(f"gary {arguments} --json 2> /tmp/stderr || ! cat /tmp/stderr"))
 
-    def until(self, script: str, timeout_s: float = WAIT_S) -> None:
+    def ask(self, path: str) -> Any:
+        """Return the answer of the agent's API."""
+        return json.loads(request(Path(f"/proc/{self._systemd_pid}/root/run/gary/agent.sock"), "GET", path)[1])
+
+    def until(self, script: str, timeout_s: float = 0) -> None:
         """Repeat ``script`` until it succeeds."""
         self.eventually(lambda: attempt(*self._shell(script)).returncode == 0, script, timeout_s)
 
-    def eventually(self, condition: Callable[[], T], why: str, timeout_s: float = WAIT_S) -> T:
+    def eventually(self, condition: Callable[[], T], why: str, timeout_s: float = 0) -> T:
         """Poll ``condition`` until its result is true, and return that result. A timeout reports this host's logs."""
+        timeout_s = timeout_s or self.wait_s
         deadline = time.monotonic() + timeout_s
         while not (result := condition()):
             assert time.monotonic() < deadline, f"{self}: timed out after {timeout_s:g} s: {why}\n{self.logs()}"
@@ -171,9 +196,11 @@ class BootedHost:
         return result
 
     def logs(self) -> str:
-        if self._systemd_pid and (journal := attempt(*self._shell("journalctl -n 60 -u gary"))).returncode == 0:
-            return journal.stdout
-        return self._console.read_text(errors="replace")[-4000:]
+        return (self._systemd_pid and self._journal()) or self._console.read_text(errors="replace")[-4000:]
+
+    def _journal(self) -> str:
+        journal = attempt(*self._shell("journalctl -n 60 -u gary"))
+        return "" if journal.returncode else journal.stdout
 
     def _shell(self, script: str) -> list[str]:
         enter = ["nsenter", f"--target={self._systemd_pid}", "--all"]
@@ -186,16 +213,18 @@ def _in_cgroup(cgroup: Path) -> list[str]:
 
 
 @contextlib.contextmanager
-def booted_hosts(system: Path, count: int) -> Iterator[tuple[list[BootedHost], Machine]]:
-    """Boot ``count`` copies of ``system``. Yield them, and a machine for clients on the same switch."""
-    switch, client = Switch(), Machine()
+def booted_hosts(
+    systems: Sequence[Path], last: type[BootedHost] = BootedHost
+) -> Iterator[tuple[list[BootedHost], Machine]]:
+    """Boot a copy of each system. Yield the hosts, and a machine for clients on the same switch."""
+    switch, client, count = Switch(), Machine(), len(systems)
     with workspace() as directory, contextlib.ExitStack() as stack:
-        hosts = [BootedHost(switch, directory, number) for number in range(1, count + 1)]
+        hosts = [BootedHost(switch, directory, number) for number in range(1, count)] + [last(switch, directory, count)]
         for stop in (switch.stop, client.power_off, *(host.power_off for host in hosts)):
             stack.callback(stop)
         switch.start()
         client.power_on()
         switch.plug_in(client, CLIENT)
-        in_parallel(lambda host: host.copy_system(system, count), hosts)
+        in_parallel(lambda host: host.copy_system(systems[host.number - 1], count), hosts)
         in_parallel(BootedHost.power_on, hosts)
         yield hosts, client

@@ -3,11 +3,18 @@ from pathlib import Path
 import pytest
 
 from tests.engines.requirement import require_debian
-from tests.installing.debian import HOST_SUITE, cached_system
+from tests.gary.network.guest import DEBIAN_12, DEBIAN_13
+from tests.installing.debian import cached_system
 
 
-@pytest.fixture(scope="session", params=[HOST_SUITE, pytest.param("trixie", marks=pytest.mark.soak)])
-def system(request: pytest.FixtureRequest) -> Path:
-    """The disk of a new Debian server, to which the package has been copied."""
+@pytest.fixture(scope="session")
+def debian_12() -> Path:
+    """The disk of a new server."""
     require_debian()
-    return cached_system(request.param)
+    return cached_system(DEBIAN_12)
+
+
+@pytest.fixture(scope="session")
+def debian_13() -> Path:
+    require_debian()
+    return cached_system(DEBIAN_13)

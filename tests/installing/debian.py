@@ -12,16 +12,15 @@ import shlex
 import shutil
 import ssl
 import subprocess
-from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from simulations.releases.archive import read
 from tests.engines.debian_packages import debian_mirror
 from tests.engines.namespaces import workspace
-from tests.engines.releases import REPOSITORY, check_out, once
+from tests.engines.releases import COMMITS, REPOSITORY, check_out, once
+from tests.gary.network.guest import DEBIAN_12, DEBIAN_13
 
-HOST_SUITE = "bookworm"
+HOST_SUITE = DEBIAN_12
 BASES = REPOSITORY / "build" / "debian"
 COMMAND_TIMEOUT_S = 1200.0
 CLEAN = ("env", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive")
@@ -37,9 +36,13 @@ MASKED = (
 """The units that would act on the machine's kernel or devices, which a booted system shares."""
 
 _SOURCES = (
-    *("crdt", "gary", "gossip", "simulations", "tests/installing/debian.py"),
+    *("crdt", "gary", "gossip", "simulations"),
     *("LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock"),
 )
+_CONTROL = "gary/packaging/debian/control"
+_RECIPE = ("tests/installing/debian.py", _CONTROL, "gary/packaging/requirements-agent.lock")
+MORE_PACKAGES = {DEBIAN_13: "apparmor kmod udev", "sid": "sudo-rs rust-coreutils"}
+"""What tests install on a suite, besides Docker and Gary's dependencies."""
 _SERVER = "systemd-sysv dbus libpam-systemd ifupdown procps openssh-server wireguard-go"
 """What a new server has. wireguard-go replaces the module of Debian's kernel, which this machine's kernel may lack."""
 _SETTINGS = {
@@ -52,8 +55,9 @@ _OFFLINE = {
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /srv/wheels\n",
 }
 _DOWNLOAD_WHEELS = """
-/usr/bin/python3 -m venv {0}/tools
-{0}/tools/bin/pip --quiet download --only-binary :all: --requirement {1}/requirements-agent.lock --dest {0}/wheels
+python3 -m venv /tools
+/tools/bin/pip --quiet download --only-binary :all: --requirement /requirements-agent.lock --dest /srv/wheels
+rm -r /tools /requirements-agent.lock /host-ca.pem
 """
 
 
@@ -84,37 +88,66 @@ def write_files(root: Path, files: Mapping[str, str], mode: int = 0o644) -> None
 
 
 def cached_system(suite: str) -> Path:
-    """Return a system from ``create_system``, which must not be changed. It is cached until its sources change."""
-    listed = run("git", "-C", REPOSITORY, "ls-files", "-z", "--cached", "--others", "--exclude-standard", *_SOURCES)
-    digest = hashlib.sha256()
-    for name in sorted(listed.split("\0")):
-        if (path := REPOSITORY / name).is_file():
-            digest.update(f"{name}\0{path.stat().st_mode}\0".encode() + path.read_bytes())
-    cache = BASES / f"system-{suite}" / digest.hexdigest()[:12]
+    """Return the disk of a new server, which must not be changed. Its caches let apt and pip work without a network.
 
-    def create() -> None:
+    It is cached until its recipe or Gary's dependencies change.
+    """
+    return _cached(f"system-{suite}", _RECIPE, lambda cache: _create_systems(cache / "root", suite)) / "root"
+
+
+def prepared(system: Path) -> Path:
+    """Return ``system`` with Docker and Gary's dependencies installed. That saves each host most of its setup."""
+    return system.with_name("prepared")
+
+
+def cached_package(system: Path) -> Path:
+    """Return this checkout's package for ``system``. It is cached until its sources change."""
+    cache = _cached(f"package-{_suite_of(system)}", _SOURCES, lambda cache: _make_package(system, REPOSITORY, cache))
+    (package,) = cache.glob("*.deb")
+    return package
+
+
+def _cached(name: str, sources: Sequence[str], fill: Callable[[Path], None]) -> Path:
+    listed = run("git", "-C", REPOSITORY, "ls-files", "-z", "--cached", "--others", "--exclude-standard", *sources)
+    digest = hashlib.sha256()
+    for file in sorted(listed.split("\0")):
+        if (path := REPOSITORY / file).is_file():
+            digest.update(f"{file}\0{path.stat().st_mode}\0".encode() + path.read_bytes())
+    cache = BASES / name / digest.hexdigest()[:12]
+
+    def replace() -> None:
         for outdated in set(filter(Path.is_dir, cache.parent.iterdir())) - {cache}:
             shutil.rmtree(outdated)
-        create_system(cache / "root", suite)
+        fill(cache)
 
-    once(cache, create)
-    return cache / "root"
+    once(cache, replace)
+    return cache
 
 
-def create_system(root: Path, suite: str, more_packages: str = "") -> None:
-    """Create a bare system with this checkout's package in /root. Its caches let apt and pip work without a network."""
-    builder = root.with_name("builder")
-    with ThreadPoolExecutor() as pool:
-        package = pool.submit(_make_package, builder, suite, REPOSITORY)
-        _copy_base(suite, root)
-        _run_in(root, "apt-get update --error-on=any", "apt-get install --yes --download-only docker.io")
-        shutil.copy(package.result(), root / "root")
-    shutil.move(builder / "wheels", root / "srv")
-    _run_in(root, "cd", f"apt-get install --yes --download-only python3-venv sudo {more_packages} ./gary_*.deb")
-    _list_only_present_packages(root)
-    write_files(root, _OFFLINE)
-    (root / "usr/sbin/policy-rc.d").unlink()
-    (root / "etc/resolv.conf").write_text("")
+def _create_systems(bare: Path, suite: str) -> None:
+    depends = re.findall(r"[:,] ([\w+-]+)", re.search(r"\nDepends(.*)", (REPOSITORY / _CONTROL).read_text())[1])
+    packages, full = " ".join(("ca-certificates", "python3-venv", *depends)), prepared(bare)
+    _copy_base(suite, bare)
+    download = f"apt-get install --yes --download-only docker.io sudo {packages} {MORE_PACKAGES.get(suite, '')}"
+    run_in(bare, "apt-get update --error-on=any", download)
+    _list_only_present_packages(bare)
+    copy_system(bare, full)
+    shutil.copy(REPOSITORY / "requirements-agent.lock", full)
+    run_in(
+        full,
+        f"export NEEDRESTART_SUSPEND=1 {_pip_variables(full)}",
+        f"apt-get install --yes --no-install-recommends {packages}",
+        "apt-get install --yes docker.io",
+        _DOWNLOAD_WHEELS,
+    )
+    shutil.copytree(full / "srv/wheels", bare / "srv/wheels")
+    for root in (bare, full):
+        write_files(root, {**_OFFLINE, "etc/resolv.conf": ""})
+        (root / "usr/sbin/policy-rc.d").unlink()
+
+
+def copy_system(system: Path, root: Path) -> None:
+    run("cp", "--archive", "--reflink=auto", system, root)
 
 
 def _list_only_present_packages(root: Path) -> None:
@@ -128,7 +161,7 @@ def _list_only_present_packages(root: Path) -> None:
         cache.unlink()
 
 
-def _run_in(root: Path, *commands: str) -> None:
+def run_in(root: Path, *commands: str) -> None:
     run(*ISOLATED, "chroot", root, *CLEAN, "sh", "-ec", "\n".join(commands))
 
 
@@ -136,7 +169,7 @@ def _copy_base(suite: str, root: Path) -> None:
     """The base takes minutes to create, so it is cached until its recipe changes, or until ``make clean``."""
     cache = BASES / f"{suite}-{hashlib.sha256(repr((_SERVER, _SETTINGS, MASKED)).encode()).hexdigest()[:8]}"
     once(cache, lambda: _bootstrap(cache / "root", suite))
-    run("cp", "--archive", "--reflink=auto", cache / "root", root)
+    copy_system(cache / "root", root)
 
 
 def _bootstrap(root: Path, suite: str) -> None:
@@ -145,7 +178,7 @@ def _bootstrap(root: Path, suite: str) -> None:
     # usr-is-merged avoids usrmerge, which would pull in Perl.
     run(*ISOLATED, "debootstrap", "--variant=minbase", "--include=usr-is-merged", suite, root, debian_mirror())
     write_files(root, {"usr/sbin/policy-rc.d": "#!/bin/sh\nexit 101\n"}, 0o755)
-    _run_in(
+    run_in(
         root,
         "mkdir -p /etc/systemd/system",
         *(f"ln -sf /dev/null /etc/systemd/system/{unit}" for unit in MASKED),
@@ -156,49 +189,45 @@ def _bootstrap(root: Path, suite: str) -> None:
     )
 
 
-def _make_package(directory: Path, suite: str, source: Path) -> Path:
+def _make_package(system: Path, source: Path, target: Path) -> None:
     """Build the package on its own Debian release, as docs/operating/installing.md describes."""
-    if suite == HOST_SUITE:
-        run("make", "-C", source, "package", "PYTHON=/usr/bin/python3", f"DIST={directory}")
-        if source == REPOSITORY:  # Hosts build only this checkout's package.
-            run("sh", "-ec", _DOWNLOAD_WHEELS.format(directory, source))
-    else:
-        _copy_base(suite, directory)
-        _make_package_in(directory, source)
-    (package,) = directory.glob("*.deb")
-    return package
+    with workspace() as directory:
+        root = directory / "builder"
+        if _suite_of(system) == HOST_SUITE:
+            run("make", "-C", source, "package", "PYTHON=/usr/bin/python3", f"DIST={root}")
+        else:
+            copy_system(prepared(system), root)
+            shutil.copy("/etc/resolv.conf", root / "etc")
+            (root / "etc/pip.conf").unlink()
+            variables = copy_checkout(root, source)
+            run_in(root, "cd /checkout", f"{variables} sh gary/packaging/build.sh package /usr/bin/python3 /")
+        shutil.copy(*root.glob("*.deb"), target)
 
 
 def copy_checkout(root: Path, source: Path) -> str:
     """Copy ``source`` to /checkout. Return the variables with which pip uses this machine's index and CAs there."""
     shutil.copytree(source, root / "checkout", ignore=shutil.ignore_patterns(".*", "build", "tests", "__pycache__"))
+    return _pip_variables(root)
+
+
+def _pip_variables(root: Path) -> str:
     shutil.copy(os.environ.get("PIP_CERT") or ssl.get_default_verify_paths().cafile, root / "host-ca.pem")
     index = f"PIP_INDEX_URL={shlex.quote(url)}" if (url := os.environ.get("PIP_INDEX_URL")) else ""
     return f"PIP_CERT=/host-ca.pem {index}"
 
 
-def _make_package_in(root: Path, source: Path) -> None:
-    """Build the package, and leave it at the top of ``root``."""
-    variables = copy_checkout(root, source)
-    _run_in(
-        root,
-        "apt-get update --error-on=any",
-        "apt-get install --yes --no-install-recommends make python3 python3-venv",
-        f"export {variables}",
-        "make -C /checkout package DIST=/",
-        _DOWNLOAD_WHEELS.format("", "/checkout"),
-    )
+def _suite_of(system: Path) -> str:
+    return system.parents[1].name.removeprefix("system-")
 
 
 def released_package(version: str, system: Path) -> Path:
     """Return the package of a past release for ``system``. It is cached until ``make clean``."""
-    suite = re.search(r"VERSION_CODENAME=(\w+)", (system / "usr/lib/os-release").read_text())[1]
-    cache = BASES / f"gary-{version}-{suite}"
+    cache = BASES / f"gary-{version}-{_suite_of(system)}"
 
     def build() -> None:
-        with workspace() as directory:
-            check_out(read(version)[0], directory / "source")
-            shutil.copy(_make_package(directory / "builder", suite, directory / "source"), cache)
+        with workspace() as source:
+            check_out(COMMITS[version], source)
+            _make_package(system, source, cache)
 
     once(cache, build)
     (package,) = cache.glob("*.deb")

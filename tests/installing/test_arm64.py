@@ -15,9 +15,10 @@ from tests.engines.debian_packages import suite
 from tests.engines.namespaces import workspace
 from tests.engines.releases import REPOSITORY
 from tests.engines.requirement import require_debian
+from tests.gary.network.guest import EMULATED
 from tests.installing.debian import CLEAN, ISOLATED, copy_checkout, run
 
-pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.timeout(2400)]
+pytestmark = [*EMULATED, pytest.mark.booted, pytest.mark.timeout(2400)]
 
 PACKAGES = "base-files bash coreutils dash dpkg findutils grep libc-bin make python3 python3-venv sed tar"
 LIBRARIES = re.findall(r"[:,] (lib[\w+-]+)", (REPOSITORY / "gary/packaging/debian/control").read_text())

@@ -17,10 +17,11 @@ from tests.engines.requirement import require_btrfs, require_packages
 from tests.engines.test_backups import s3_server
 from tests.inboxes import webhook
 from tests.installing.booted_hosts import CLIENT, booted_hosts
+from tests.installing.debian import cached_package, prepared
 from tests.installing.laptop import laptop_for
 from tests.installing.test_three_commands import with_docker
 
-pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 SITES = ("shop", "blog")
 SECRET = "RESTIC_PASSWORD=kept-elsewhere\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=not-so-secret\n"
@@ -54,12 +55,12 @@ def follow(laptop, command, values):
     return done
 
 
-def test_the_sites_return_after_all_hosts_are_destroyed(system):
+def test_the_sites_return_after_all_hosts_are_destroyed(debian_12):
     require_btrfs()
     require_packages("pebble")
-    (package,) = system.glob("root/gary_*.deb")
+    system, package = prepared(debian_12), cached_package(debian_12)
     with contextlib.ExitStack() as stack:
-        hosts, client = stack.enter_context(booted_hosts(system, 3))
+        hosts, client = stack.enter_context(booted_hosts([system] * 3))
         laptop, directory = stack.enter_context(laptop_for(hosts, client)), stack.enter_context(workspace())
         first, internet = hosts[0], SimpleNamespace(number=CLIENT, machine=client)
         outside = SimpleNamespace(

@@ -9,28 +9,8 @@ import pytest
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from tests.engines.pythons import lowest_versions, run_module, run_quick_tests, with_lowest_versions
+from tests.engines.pythons import LIBRARY_TESTS, lowest_versions, run_module, run_quick_tests, with_lowest_versions
 from tests.engines.releases import REPOSITORY, Release
-
-TESTS = {
-    ("typer", "rich"): ("tests/gary/cli",),
-    ("aiohttp", "aiodocker", "prometheus-client"): ("tests/gary/api", "tests/gary/runtime"),
-    ("pyyaml",): ("tests/gary/compose",),
-    ("cronsim",): ("tests/gary/spec/test_schedules.py", "tests/gary/core/deployments/test_scheduled_runs.py"),
-    ("msgpack", "automerge"): (
-        "tests/crdt",
-        "tests/gary/core/deployments/test_document.py",
-        "tests/gary/core/test_messages.py",
-        "tests/gary/core/test_records.py",
-        "tests/gary/spec/test_codec.py",
-        "tests/gossip/test_fuzz.py",
-        "tests/gossip/test_messages.py",
-    ),
-    ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/test_nng_tls.py"),
-    ("apprise", "requests"): ("tests/gary/daemon/test_notifier.py",),
-    ("pynacl",): ("tests/gary/core/trust",),
-}
-"""The tests that exercise each group of libraries."""
 
 
 @pytest.fixture
@@ -39,6 +19,7 @@ def lowest() -> Release:
 
 
 @pytest.mark.soak
+@pytest.mark.platform
 def test_the_lowest_versions_are_installed_and_compatible(lowest: Release) -> None:
     listed = json.loads(run_module(lowest, "pip", "list", "--format", "json"))
     installed = {canonicalize_name(each["name"]): Version(each["version"]) for each in listed}
@@ -47,10 +28,11 @@ def test_the_lowest_versions_are_installed_and_compatible(lowest: Release) -> No
 
 
 def test_every_dependency_has_tests() -> None:
-    assert {name for names in TESTS for name in names} | {"joblib"} == lowest_versions().keys()
+    assert {name for names in LIBRARY_TESTS for name in names} | {"joblib"} == lowest_versions().keys()
 
 
 @pytest.mark.soak
+@pytest.mark.platform
 def test_every_command_prints_its_help(lowest: Release) -> None:
     commands = re.findall(r"(?m)^## `(gary .+)`$", (REPOSITORY / "docs/reference/cli.md").read_text())
     assert "gary deploy" in commands
@@ -59,12 +41,14 @@ def test_every_command_prints_its_help(lowest: Release) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.platform
 def test_joblib_runs_simulations_in_worker_processes(lowest: Release) -> None:
     seeds = "seeds", "--replicated", "--fixed", "1", "--fresh", "0s", "--workers", "2"
     assert "none of 1 failed" in run_module(lowest, "simulations", *seeds)
 
 
-@pytest.mark.parametrize("libraries", TESTS, ids="-".join)
+@pytest.mark.parametrize("libraries", LIBRARY_TESTS, ids="-".join)
 @pytest.mark.soak
+@pytest.mark.platform
 def test_the_quick_tests_pass_with_the_lowest(libraries: tuple[str, ...], lowest: Release) -> None:
-    run_quick_tests(lowest, *TESTS[libraries])
+    run_quick_tests(lowest, *LIBRARY_TESTS[libraries])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,9 +10,9 @@ import pytest
 
 from gary import __version__
 from tests.installing.booted_hosts import BootedHost, booted_hosts
-from tests.installing.debian import MASKED
+from tests.installing.debian import MASKED, cached_package
 
-pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 SIZE_BYTES_MAX = 120_000_000
 INSTALL = "apt-get install -y --no-install-recommends --allow-downgrades"
@@ -27,9 +28,10 @@ services:
 
 
 @pytest.fixture(scope="module")
-def debian(system: Path) -> Iterator[BootedHost]:
-    with booted_hosts(system, 1) as ((host,), _):
-        host.run("ip route delete default; cp gary_*.deb /gary.deb")
+def debian(debian_12: Path) -> Iterator[BootedHost]:
+    with booted_hosts([debian_12]) as ((host,), _):
+        shutil.copy(cached_package(debian_12), host.root / "gary.deb")
+        host.run("ip route delete default")
         yield host
 
 

@@ -7,10 +7,18 @@ from pathlib import Path
 import pytest
 
 from gary.cli.command_table import MODULES
-from tests.engines.pythons import SUPPORTED, on_a_laptop, run_module, run_quick_tests, with_python, with_test_tools
+from tests.engines.pythons import (
+    LIBRARY_TESTS,
+    SUPPORTED,
+    on_a_laptop,
+    run_module,
+    run_quick_tests,
+    with_python,
+    with_test_tools,
+)
 from tests.engines.requirement import require_programs
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 IN_CI = "3.11"
 """Debian 12's Python, with which CI runs the quick tests."""
@@ -23,9 +31,15 @@ def micromamba() -> None:
     require_programs("micromamba")
 
 
-@pytest.mark.parametrize("version", [version for version in SUPPORTED if version != IN_CI])
-def test_the_quick_tests_pass_with(version: str) -> None:
-    run_quick_tests(with_test_tools(version))
+def test_the_quick_tests_pass_with_the_newest_python() -> None:
+    run_quick_tests(with_test_tools(SUPPORTED[-1]))
+
+
+@pytest.mark.parametrize("version", [version for version in SUPPORTED[:-1] if version != IN_CI])
+def test_the_quick_tests_of_libraries_and_system_calls_pass_with(version: str) -> None:
+    """All quick tests run with an older and a newer Python. What else differs between builds is in these."""
+    paths = (path for paths in LIBRARY_TESTS.values() for path in paths)
+    run_quick_tests(with_test_tools(version), "tests/gary/test_syscalls.py", *paths)
 
 
 @pytest.mark.parametrize("version", SUPPORTED)

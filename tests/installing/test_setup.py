@@ -1,4 +1,4 @@
-"""``gary setup`` and ``gary uninstall`` on hosts with obstacles. ``test_default_install.py`` has the usual path.
+"""``gary setup`` and ``gary uninstall`` on hosts with obstacles. ``test_readme.py`` has the usual path.
 
 The tests share three hosts without Docker, and run in order. The later ones have only IPv6.
 """
@@ -8,10 +8,10 @@ import pytest
 from tests.engines.hosts import in_parallel
 from tests.engines.namespaces import address
 from tests.installing.booted_hosts import booted_hosts
-from tests.installing.debian import write_files
+from tests.installing.debian import cached_package, write_files
 from tests.installing.laptop import laptop_for
 
-pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 APPLICATION = """
 name: hello
@@ -37,13 +37,12 @@ nft add rule ip router out ip saddr 192.168.9.3 snat to {address(3)}
 
 
 @pytest.fixture(scope="module")
-def scene(system):
-    with booted_hosts(system, 3) as (hosts, client), laptop_for(hosts, client) as laptop:
+def scene(debian_12):
+    with booted_hosts([debian_12] * 3) as (hosts, client), laptop_for(hosts, client) as laptop:
         for host in hosts:
             write_files(host.root, {"etc/gary/gary.toml": 'runtimes = ["process"]\n[labels]\nzone = "a"\n'})
         hosts[2].run("apt-get install --yes --no-install-recommends nftables")
-        (package,) = system.glob("root/gary_*.deb")
-        yield hosts, laptop, f"gary setup --package {package}"
+        yield hosts, laptop, f"gary setup --package {cached_package(debian_12)}"
 
 
 def changed_files(host):
@@ -165,19 +164,19 @@ def test_declining_stops_at_a_service_with_host_access_and_then_reaches_all_host
 def test_an_upgrade_stops_at_the_first_problem_and_does_not_continue_unasked(scene):
     (_, second, third), laptop, setup = scene
     module = "/usr/lib/gary/lib/*/site-packages/gary/__init__.py"
-    pretend = f'sed -i \'/^__version__/s/".*"/"0.14.9"/\' {module}; systemctl restart gary'
+    pretend = f'sed -i \'/^__version__/s/".*"/"0.17.9"/\' {module}; systemctl restart gary'
     in_parallel(lambda host: host.run(pretend), [second, third])
     in_parallel(lambda host: host.until("gary nodes"), [second, third])
-    check = "grep -q 0.14.9 /usr/lib/gary/lib/*/site-packages/gary/__init__.py"
+    check = "grep -q 0.17.9 /usr/lib/gary/lib/*/site-packages/gary/__init__.py"
     write_files(second.root, {"etc/systemd/system/gary.service.d/x.conf": f"[Service]\nExecStartPre=sh -c '{check}'\n"})
 
     assert "node-2" in laptop.run(f"{setup} --upgrade --yes --timeout 15", exit_code=1).splitlines()[-2]
     laptop.run(f"{setup} --upgrade --yes --timeout 2", exit_code=1)
-    assert third.gary("version")["version"] == "0.14.9"
+    assert third.gary("version")["version"] == "0.17.9"
 
     second.run("rm /etc/systemd/system/gary.service.d/x.conf; systemctl daemon-reload")
     laptop.run(f"{setup} --upgrade --yes")
-    assert third.gary("version")["version"] != "0.14.9"
+    assert third.gary("version")["version"] != "0.17.9"
 
 
 def test_a_voter_joins_without_docker(scene):

@@ -1,4 +1,4 @@
-"""The README's three commands on bare hosts, judged by Chromium while each host in turn is lost and replaced."""
+"""The README's three commands on Debian 13, judged by Chromium while each host in turn is lost and replaced."""
 
 import re
 import shutil
@@ -17,9 +17,10 @@ from tests.engines.requirement import require_btrfs, require_packages
 from tests.inboxes import webhook
 from tests.installing import readme
 from tests.installing.booted_hosts import CLIENT, booted_hosts
+from tests.installing.debian import prepared
 from tests.installing.laptop import laptop_for
 
-pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 SITES = ("shop", "blog")
 
@@ -67,11 +68,12 @@ def open_alerts(letters):
     return {title for title in titles if "failed over" not in title}
 
 
-def test_two_sites_outlive_the_replacement_of_every_host(system):
+def test_two_sites_outlive_the_replacement_of_every_host(debian_13):
+    system = prepared(debian_13)
     require_btrfs()
     require_packages("chromium", "libnss3-tools", "pebble")
     with (
-        booted_hosts(system, 3) as (hosts, client),
+        booted_hosts([system] * 3) as (hosts, client),
         laptop_for(hosts, client) as laptop,
         workspace() as directory,
         webhook(address(CLIENT), partial(in_namespace, client.network)) as hook,
@@ -98,7 +100,7 @@ def test_two_sites_outlive_the_replacement_of_every_host(system):
             for host in hosts:
                 assert seen_as(internet, address(host.number), "shop.example.com", acme.root) == {address(CLIENT)}
             with closing(Browser(internet, address(first.number), "shop.example.com", acme.root)) as browser:
-                assert browser.upload_for(seconds=300)
+                assert browser.upload_for(seconds=70)  # By default, Traefik ends a request after 60 s.
             issued = acme.log.read_text().count("Issued certificate")
             for host in hosts:
                 host.until("gary status edge -v | grep -cw current | grep -x 2 && gary doctor")

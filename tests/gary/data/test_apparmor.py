@@ -12,11 +12,10 @@ from tests.engines.debian_packages import suite
 from tests.engines.releases import REPOSITORY, once
 from tests.engines.requirement import require_copying, require_packages
 from tests.gary.data import guest_apparmor
-from tests.gary.network.guest import DEBIAN_13, PACKAGES, SHARED, run_in_guest
-
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+from tests.gary.network.guest import DEBIAN_13, EMULATED, PACKAGES, SHARED, run_in_guest
 
 TIMEOUT_S = 1800.0
+pytestmark = [*EMULATED, pytest.mark.timeout(TIMEOUT_S)]
 
 
 def unpack_apparmor(directory: Path) -> None:

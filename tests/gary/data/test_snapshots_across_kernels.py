@@ -18,12 +18,12 @@ from tests.gary.data import guest_mariadb, guest_store
 from tests.gary.data.guest_store import GuestStore, change_live_data, describe, open_store
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
-from tests.gary.network.guest import DEBIAN_12, MACHINE, PACKAGES, SHARED, Ports, run_in_guest
+from tests.gary.network.guest import DEBIAN_12, EMULATED, MACHINE, PACKAGES, SHARED, Ports, run_in_guest
 
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+TIMEOUT_S = 3600.0
+pytestmark = [*EMULATED, pytest.mark.timeout(TIMEOUT_S)]
 
 MB = 10**6
-TIMEOUT_S = 3600.0
 
 
 def through(pull: PullSnapshot, host: str, port: int) -> PullSnapshot:

@@ -14,6 +14,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests.engines.debian_packages import DOWNLOAD_TIMEOUT_S, suite
 from tests.engines.namespaces import CommandError, run
 from tests.engines.releases import REPOSITORY, once
@@ -26,12 +28,13 @@ SHARED = Path("/run/shared")
 """The path of the writable directory inside the guest."""
 MACHINE = "10.0.2.100"
 """The address at which the guest reaches ``Ports.machine``."""
+EMULATED = (pytest.mark.engine, pytest.mark.soak, pytest.mark.platform, pytest.mark.xdist_group("emulated"))
+"""The markers of a test in QEMU. Two guests at once would make each other's agents time out."""
 MEMORY_MB = 4096
 _BOOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 
-_INIT = f"""#!/busybox sh
-set -e
-for module in /modules/*; do /busybox insmod $module; done
+_LOAD_MODULES = "#!/busybox sh\nset -e\nfor module in /modules/*; do /busybox insmod $module; done"
+_INIT = f"""
 /busybox mkdir -p /host /memory /guest
 /busybox mount -t 9p -o ro,trans=virtio,msize=512000,cache=loose host /host
 /busybox mount -t tmpfs tmpfs /memory
@@ -94,16 +97,14 @@ def run_in_guest(
 ) -> Outcome:
     """Boot, run ``command`` in the repository, and power off. The guest has the directory ``shared`` at ``SHARED``.
 
-    The first use downloads the kernel of the suite ``debian``, which stays until ``make clean``. Raises
-    ``CommandError`` with the console's output if the guest does not get to the end.
+    Raises ``CommandError`` with the console's output if the guest does not get to the end.
     """
-    kernel = REPOSITORY / "build" / f"kernel-{debian}"
-    once(kernel, lambda: _unpack(debian, kernel))
+    kernel = cached_kernel(debian)
     line = ["env", *(f"{key}={value}" for key, value in environment.items()), *command]
     paths = {"modules": kernel / "lib/modules", "directory": REPOSITORY}
     quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
     (shared / "main.sh").write_text(_MAIN.format(command=shlex.join(line), network=_NETWORK if ports else "", **quoted))
-    _make_initramfs(kernel, shared)
+    make_initramfs(kernel, shared, _INIT, _BOOT_MODULES)
     with (shared / "console").open("wb") as log:
         try:
             subprocess.run(
@@ -124,12 +125,27 @@ def run_in_guest(
     return Outcome(int((shared / "exit-code").read_text()), console, modules, _release(kernel))
 
 
+def cached_kernel(debian: str) -> Path:
+    """Return the unpacked kernel of the suite ``debian``. The first use downloads it, until ``make clean``."""
+    kernel = REPOSITORY / "build" / f"kernel-{debian}"
+    once(kernel, lambda: _unpack(debian, kernel))
+    return kernel
+
+
+def qemu(kernel: Path, directory: Path, memory_mb: int, parameters: str = "") -> list[str]:
+    """Return the command that boots ``kernel`` with the initramfs in ``directory``. It exits at a reboot."""
+    image, initramfs = kernel / "boot" / f"vmlinuz-{_release(kernel)}", directory / "initramfs.cpio"
+    return [
+        *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "2", "-m", str(memory_mb)),
+        *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
+        *("-kernel", str(image), "-initrd", str(initramfs)),
+        *("-append", f"console=ttyS0 quiet panic=-1 mitigations=off {parameters}"),
+    ]
+
+
 def _qemu(kernel: Path, shared: Path, ports: Ports | None) -> list[str]:
     return [
-        *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "2", "-m", str(MEMORY_MB)),
-        *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
-        *("-kernel", str(kernel / "boot" / f"vmlinuz-{_release(kernel)}"), "-initrd", str(shared / "initramfs.cpio")),
-        *("-append", "console=ttyS0 quiet panic=-1 mitigations=off"),
+        *qemu(kernel, shared, MEMORY_MB),
         *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
         *("-virtfs", f"local,path={shared},mount_tag=shared,security_model=none"),
         *(_network_card(ports) if ports else ()),
@@ -156,15 +172,15 @@ def _unpack(name: str, kernel: Path) -> None:
     run(["depmod", "--basedir", str(kernel), _release(kernel)], timeout_s=DOWNLOAD_TIMEOUT_S)
 
 
-def _make_initramfs(kernel: Path, directory: Path) -> None:
-    """Write ``initramfs.cpio``: busybox, ``_INIT``, and the modules that it needs, numbered in the order of loading."""
+def make_initramfs(kernel: Path, directory: Path, script: str, modules: Sequence[str]) -> None:
+    """Write ``initramfs.cpio``: busybox, which loads ``modules`` and their dependencies, and runs ``script``."""
     root = directory / "initramfs"
     (root / "modules").mkdir(parents=True)
     shutil.copy("/bin/busybox", root)
-    (root / "init").write_text(_INIT)
+    (root / "init").write_text(_LOAD_MODULES + script)
     (root / "init").chmod(0o755)
     modprobe = ["modprobe", f"--dirname={kernel}", f"--set-version={_release(kernel)}", "--show-depends", "--all"]
-    steps = (line.split() for line in run([*modprobe, *_BOOT_MODULES]).splitlines())
+    steps = (line.split() for line in run([*modprobe, *modules]).splitlines())
     for number, module in enumerate(dict.fromkeys(words[1] for words in steps if words[0] == "insmod")):
         code = Path(module).read_bytes()
         (root / "modules" / f"{number:02}.ko").write_bytes(lzma.decompress(code) if module.endswith(".xz") else code)

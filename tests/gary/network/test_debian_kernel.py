@@ -20,12 +20,12 @@ from gary.network.load_balancing_and_isolation import ruleset
 from gary.network.local_detour import detour_rules
 from gary.network.testing import SHOP, network
 from tests.engines.requirement import require_engines, require_packages
-from tests.gary.network import guest_agents, lease_timing, test_contract
-from tests.gary.network.guest import DEBIAN_12, DEBIAN_13, PACKAGES, SHARED, run_in_guest
-
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+from tests.gary.network import lease_timing, test_contract
+from tests.gary.network.guest import DEBIAN_12, DEBIAN_13, EMULATED, PACKAGES, SHARED, run_in_guest
 
 TIMEOUT_S = 3600.0
+pytestmark = [*EMULATED, pytest.mark.timeout(TIMEOUT_S)]
+
 SETTINGS = NetworkSettings(bytes(32))
 VIRTUAL, SERVER, CLIENT = "10.130.31.250", "10.130.16.18", "10.130.16.19"
 _ONE_HOST = f"""
@@ -71,20 +71,6 @@ def test_the_contract_holds_with_the_wireguard_of_debians_kernel(tmp_path: Path)
     assert passed == {name for name in dir(test_contract.TestLinux) if name.startswith("test_")}, outcome.console
     assert "wireguard" in outcome.modules
     assert "tun" not in outcome.modules, "wireguard-go, which needs this module, must not have run"
-
-
-def test_whole_agents_relay_and_repair_with_the_wireguard_of_debians_kernel(tmp_path: Path) -> None:
-    require_engines()
-    require_packages(*PACKAGES)
-    mounts = "mkdir /scratch; mount -t tmpfs tmp /scratch; mount -t cgroup2 cgroup /sys/fs/cgroup"
-    command = ["sh", "-ec", f'{mounts}; exec "$0" -m {guest_agents.__name__}', sys.executable]
-    environment = {"GARY_TEST_DOCKER": "installed", "TMPDIR": "/scratch"}
-
-    outcome = run_in_guest(DEBIAN_13, command, environment, tmp_path, TIMEOUT_S)
-
-    assert outcome.exit_code == 0, outcome.console
-    assert "the tunnel is repaired" in outcome.console
-    assert ("wireguard" in outcome.modules, "tun" in outcome.modules) == (True, False)
 
 
 def test_renewals_keep_a_connection_open_on_linux_6_1_and_the_fence_closes_on_time(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from tests.gary.network.hosts import hosts
 from tests.gary.network.published import FAR, NEAR, WEB, Site, run_container, seconds_until
 from tests.gary.network.test_linux import create_network
 
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.platform]
 
 OUTAGE_MAX_S = 5.0
 UFW_DOCKER = """
