@@ -28,6 +28,7 @@ from gary.core.trust.keys import SEED_SIZE_BYTES
 from gary.errors import StorageFailed
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Storage
+from gary.versions import is_too_old
 from gossip import Roll, SwimConfig, VersionRange
 from simulations import certificate_issuer
 from simulations.releases.release import Release, ReleaseProxy, release_of
@@ -173,8 +174,9 @@ def create_released_agent(
     durable = replace(storage.load(), set_aside=found.set_aside)
     own = release.module("gossip").VERSIONS
     speaks = VersionRange(own.lowest, min(own.highest, settings.speaks.highest))
+    announced = settings.version if is_too_old(settings.version) else version  # It can stand in for an older one.
     begun = release.own(Agent)(
-        settings=release.to_released(replace(settings, version=version, speaks=speaks)),
+        settings=release.to_released(replace(settings, version=announced, speaks=speaks)),
         boot=identity,
         stored=release.to_released(durable),
         runtimes=("docker",),

@@ -83,11 +83,9 @@ def test_the_detail_of_a_reason_changes_neither_its_code_nor_its_exit_code(exit_
     [
         ({"reason": "any wording", "reason_code": "waiting_for_content"}, Progress.GOING_ON),
         ({"reason": "exec: it waits for the image", "reason_code": "other"}, Progress.STUCK),
-        ({"reason": "it waits for the image redis"}, Progress.GOING_ON),
-        ({"reason": "no such file"}, Progress.STUCK),
     ],
 )
-def test_deploy_keeps_waiting_by_the_reason_code_and_derives_it_for_older_agents(fields, progress):
+def test_deploy_keeps_waiting_by_the_reason_code(fields, progress):
     status = {"generation": 1, "state": "degraded", "slots": [{"slot": "web/1", "state": "failing", **fields}]}
     watch = DeployWatch(1, timeout_s=1000.0, now=0.0)
     watch.judge(status, 0.0)

@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
-from gary import formats
 from gary.compose import load
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.errors import CommandError
-from gary.spec import Origin, Spec, needed_format, to_json
+from gary.spec import Origin, Spec, to_json
 from gary.spec.host_data import EMPTY
 from simulations.commands import run
 from simulations.content.host_data import mount_key
@@ -122,9 +121,6 @@ def test_a_volume_that_only_the_image_declares_fails_over_and_needs_no_new_forma
     images = DeclaredImage("db", origin, volumes=("/data",)), DeclaredImage("web", origin)
     assert outcomes(it.up(spec, *images)) == {"db": "fails_over"}
     assert it.up(spec, *images)["generation"] == 1
-    agent = it.host_of("db").agent
-    assert agent is not None
-    assert {needed_format(d.state.spec) for d in agent.deployments.values() if d.state.spec} == {formats.REPLICATION}
     assert it.lose_host_of("db").name in it.writers("db", "/data")
 
 

@@ -72,7 +72,6 @@ def answers(directory: Path, wall_s: float) -> dict[str, Any]:
         "peers": {peer.node: peer.address for peer in identity.peers},
         "set aside": stored.set_aside,
         "needed": stored.needed,
-        "settled": agent.here.upgrade.settled,
         "documents": {
             id: {
                 "found by name": enrolment.id_of(deployment.name) == id,

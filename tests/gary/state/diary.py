@@ -10,7 +10,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from gary import formats
 from gary.spec import Service, Spec, to_json
 from tests.engines.engines import request, tar_of
 from tests.engines.hosts import Cluster, Host, cluster
@@ -28,6 +27,8 @@ SECRET = "RESTIC_PASSWORD=an-example\n"
 SCHEDULE, TIMEZONE = "* * * * *", "Asia/Kathmandu"
 BACKED_UP, LATEST = "before the backup", "after the backup"
 TIMEOUT_S = 120.0
+BACKUPS, REPLICATION, SCHEDULES, DATA_SELECTION, CONFINEMENT = range(4, 9)
+"""The format that added each feature."""
 
 
 def compose_file(format: int) -> dict[str, Any]:
@@ -39,15 +40,15 @@ def compose_file(format: int) -> dict[str, Any]:
 
     services = {"db": service("sleep", "1000000", volumes=("pages:/data",))}
     file: dict[str, Any] = {"name": "diary", "services": services, "volumes": {"pages": {}}}
-    if format >= formats.BACKUPS:
+    if format >= BACKUPS:
         services["db"]["volumes"].append(f"{DISK}/created:/created")
         file["secrets"] = {"backup": {"file": "backup.env"}}
         file["x-gary"] = {"backup": {"repository": str(DISK / REPOSITORY), "secret": "backup"}}
-    if format >= formats.REPLICATION:
+    if format >= REPLICATION:
         services["db"]["x-gary"] = {"replicate": True}
-    if format >= formats.SCHEDULES:
+    if format >= SCHEDULES:
         services["report"] = service("true") | {"x-gary": {"schedule": SCHEDULE, "timezone": TIMEZONE}}
-    if format >= formats.DATA_SELECTION:
+    if format >= DATA_SELECTION:
         services["db"]["volumes"].append(f"{DISK}/scans:/scans")
         services["db"]["x-gary"] = {
             "replicate": {"size": "200m"},
@@ -91,13 +92,13 @@ def state_dir_with_diary(release: Release) -> Iterator[tuple[Path, Path]]:
         file = hosts.write(compose_file(format))
         file.with_name("backup.env").write_text(SECRET)
         host.agent.gary("deploy", str(file))
-        if format >= formats.BACKUPS:
+        if format >= BACKUPS:
             run_in_db(hosts, host, "sh", "-c", f"echo {BACKED_UP} > /data/page")
             host.agent.gary("backup", "diary")
         run_in_db(hosts, host, "sh", "-c", f"echo {LATEST} > /data/page")
-        if format >= formats.SCHEDULES:
+        if format >= SCHEDULES:
             hosts.eventually(lambda: successful_runs(host), TIMEOUT_S, "the job has run")
-        if format >= formats.CONFINEMENT:  # The diary has host access, so no key with the role deploy can change it.
+        if format >= CONFINEMENT:  # The diary has host access, so no key with the role deploy can change it.
             notes = Service("notes", IMAGE, replicas=0, is_confined=True, approved_volumes=("notes_pages",))
             body = json.dumps({"spec": to_json(Spec("notes", (notes,)))}).encode()
             assert request(host.agent.socket, "POST", "/v1/deployments", body)[0] == 200

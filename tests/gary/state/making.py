@@ -3,6 +3,7 @@
 The agents run on this machine, on separate loopback ports, with the process runtime. Others run on Docker engines,
 which requires root. Their state directories are archived in the folder named after the release, together with the state
 that the release itself loads from them. In place of a version, give a key of ``UNRELEASED`` to record that format.
+Give ``simulated`` to record the simulated clusters of the releases before 0.17.
 """
 
 from __future__ import annotations
@@ -20,9 +21,8 @@ from pathlib import Path
 from gary import operations as ops
 from gary.cli.demo.engines import ProcessEngine
 from gary.storage.sqlite import FILE_NAME
-from simulations.releases.archive import read
-from tests.engines.releases import installed
-from tests.gary.real_agents import REPOSITORY, RealAgent
+from tests.engines.releases import COMMITS, check_out, installed
+from tests.gary.real_agents import RealAgent
 from tests.gary.state.diary import state_dir_with_diary
 from tests.gary.state.on_engines import state_dir_from_docker
 from tests.gary.state.recorded import HERE, UNRELEASED
@@ -30,6 +30,8 @@ from tests.gary.state.recorded import HERE, UNRELEASED
 CHANGES_PER_EPOCH = 40
 """A low limit, so that a document is soon compacted into its second epoch."""
 OPERATOR = "7" * 64
+LAST_WITH_OLD_AGENTS = "48859ecb025d710637828f49c51682d81bb55481"
+"""A commit whose simulator still runs the releases before 0.17."""
 
 APPLICATION = """
 name: {name}
@@ -80,8 +82,7 @@ class Agent(RealAgent):
 
 def unpack(commit: str, directory: Path) -> None:
     """Extract the source of ``commit`` into ``directory``, and lower its threshold for document compaction."""
-    archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True)
-    subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
+    check_out(commit, directory)
     (module,), setting = directory.glob("gary/core/deployments/**/document_compaction.py"), "CHANGES_PER_EPOCH = "
     lowered, count = re.subn(rf"(?m)^{setting}\d+$", f"{setting}{CHANGES_PER_EPOCH}", module.read_text())
     assert count == 1, f"{module} does not set the threshold"
@@ -162,7 +163,7 @@ def record_clusters(release: str, target: Path) -> None:
     with tempfile.TemporaryDirectory() as directory:
         tree = Path(directory) / "tree"
         tree.mkdir()
-        unpack(read(release)[0], tree)
+        unpack(COMMITS[release], tree)
         agents = [Agent(Path(directory) / name, tree) for name in ("alone", "node-1", "node-2", "node-3", "node-4")]
         try:
             run_alone(agents[0])
@@ -176,14 +177,24 @@ def record_clusters(release: str, target: Path) -> None:
             pack(state_dir, tree, target / "docker")
 
 
+def record_simulated_clusters() -> None:
+    with tempfile.TemporaryDirectory() as tree:
+        check_out(LAST_WITH_OLD_AGENTS, Path(tree))
+        command = [sys.executable, "-P", str(HERE / "simulating.py"), str(HERE)]
+        subprocess.run(command, env={"PYTHONPATH": tree}, check=True)
+
+
 def main(folder: str) -> None:
     """Record the state directories in ``folder``. Raises ``AssertionError`` if an agent misbehaves."""
+    if folder == "simulated":
+        record_simulated_clusters()
+        return
     target = HERE / folder
     target.mkdir(exist_ok=True)
     if folder in UNRELEASED:
         record_diary(UNRELEASED[folder], target)
     else:
-        record_diary(read(folder)[0], target)
+        record_diary(COMMITS[folder], target)
         record_clusters(folder, target)
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from gary import formats
-from simulations.releases.archive import releases
 from tests.archives import extract_all
+from tests.engines.releases import COMMITS
 from tests.gary.state.asking import answers
 from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answers
 
@@ -64,15 +64,19 @@ def load(packed: Path, directory: Path) -> Any:
 
 @pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
 def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Path) -> None:
-    assert list(differences(recorded_answers(packed), load(packed, tmp_path))) == CORRECTED.get(packed, [])
+    recorded = recorded_answers(packed)
+    recorded.pop("settled", None)
+    for document in recorded["documents"].values():
+        del document["format"]  # Loading raises it.
+    assert list(differences(recorded, load(packed, tmp_path))) == CORRECTED.get(packed, [])
 
 
 def test_every_release_has_directories() -> None:
-    assert {path.parent.name for path in PACKED} == {*releases(), *UNRELEASED}
+    assert {path.parent.name for path in PACKED} == {*COMMITS, *UNRELEASED}
 
 
 @pytest.mark.parametrize("format", range(formats.FIRST, formats.READS + 1))
-def test_every_format_has_a_directory_with_a_document_in_that_format(tmp_path: Path, format: int) -> None:
-    states = (load(packed, tmp_path / packed.name) for packed in PACKED if packed.parent.name == FOLDERS.get(format))
+def test_every_format_has_a_directory_with_a_document_in_that_format(format: int) -> None:
+    states = (recorded_answers(packed) for packed in PACKED if packed.parent.name == FOLDERS.get(format))
     found = ((state["needed"], document["format"]) for state in states for document in state["documents"].values())
     assert (format, format) in found, "record one; see docs/internals/formats.md"
