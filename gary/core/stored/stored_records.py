@@ -6,7 +6,7 @@ The records, by table and name:
                  epoch              the number of times that the agent has started
                  cluster, secret    the cluster's id, and the secret that turns deployment names into ids
                  ids                all node ids of this host, separated by spaces, the current one first
-                 settled            the data format to which the cluster has finished upgrading (``upgrade``)
+                 settled            the data format to which the cluster has finished upgrading; read after a downgrade
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
                  drained            present while an operator has drained the node
@@ -100,14 +100,13 @@ class NodeRecords:
     cluster: bytes
     secret: bytes = field(repr=False)
     ids: tuple[NodeId, ...]
-    settled: int
 
 
 def read_node(records: Records) -> NodeRecords:
     seed, cluster, secret = (records.get(name, b"") for name in (_SEED, _CLUSTER, _SECRET))
     ids = records.get(_IDS, b"").decode(errors="replace").split()
-    epoch, settled = (_read_number(records.get(name, b"")) for name in (_EPOCH, _SETTLED))
-    return NodeRecords(seed, epoch, cluster, secret, tuple(filter(is_node_id, ids)), settled)
+    epoch = _read_number(records.get(_EPOCH, b""))
+    return NodeRecords(seed, epoch, cluster, secret, tuple(filter(is_node_id, ids)))
 
 
 def _read_number(raw: bytes) -> int:
@@ -264,10 +263,6 @@ def read_waiting(raw: bytes) -> tuple[str, bytes] | None:
         case [str(generation), bytes(spec), *_]:
             return generation, spec
     return None
-
-
-def put_waiting(deployment: DeploymentId, generation: str, spec: bytes) -> Write:
-    return _put(Table.DEPLOYMENT, deployment, [generation, spec])
 
 
 def drop_waiting(deployment: DeploymentId) -> Write:
