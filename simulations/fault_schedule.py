@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from simulations.faults.base import Fault, FaultContext, Undo
-from simulations.faults.catalogue import KINDS, name_of
+from simulations.faults.catalogue import KINDS, name_of, usual_weights
 from simulations.host import Host
 from simulations.result import TimelineEvent
 from simulations.scenarios.model import HostSelector, PlannedFault, RandomFaults
@@ -85,12 +85,9 @@ class Schedule:
         world = self._world
         if self._stopped or world.now >= until_s:
             return
-        usual = {
-            name: kind.weight
-            for name, kind in KINDS.items()
-            if (world.builder.latest or not kind.needs_images) and (self._has_replication or not kind.needs_replication)
-        }
-        weights = chance.kinds or usual
+        weights = chance.kinds or usual_weights(
+            has_images=bool(world.builder.latest), has_replication=self._has_replication
+        )
         kind = KINDS[world.rng.choices(list(weights), list(weights.values()))[0]]
         live = world.cluster.live()
         spare = len(live) - LIVE_MIN if kind.stops_agents else len(live)

@@ -128,3 +128,12 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(versions.FinishUpgrade, 0),
 )
 """All fault kinds, by their name in scenario files."""
+
+
+def usual_weights(*, has_images: bool, has_replication: bool) -> dict[str, int]:
+    """Return the weight of each kind of random fault, for a scenario that does not list its own."""
+    return {
+        name: kind.weight
+        for name, kind in KINDS.items()
+        if (has_images or not kind.needs_images) and (has_replication or not kind.needs_replication)
+    }

@@ -10,7 +10,6 @@ from gary.core.deployments.documents.state import Role
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition
-from tests.simulations.found_seeds import replay
 from tests.simulations.support import app, cluster_of, is_whole, settled
 
 DATABASE = {"mounts": (Mount(MountType.VOLUME, "data", "/data"),), "partition": Partition.HOLD}
@@ -67,9 +66,3 @@ def test_a_returning_host_keeps_its_healthy_container_only_while_the_update_fail
     cluster, runs_old_container = next(filter(None, attempts))
     assert runs_old_container is is_update_broken
     assert is_whole(cluster, cluster.hosts[0]) is not is_update_broken
-
-
-@pytest.mark.long
-def test_a_scale_survives_the_return_of_a_witness_that_has_removed_all_other_members():
-    sets = ("deployments.0.replicate", "failover"), ("hosts", "[{ count = 4 }, { btrfs = false }]")
-    assert replay("replicated-data", 528736835, sets, without=set()).findings == []

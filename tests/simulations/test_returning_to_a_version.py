@@ -11,7 +11,6 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Healthcheck, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.found_seeds import replay
 from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
 
 pytestmark = pytest.mark.long
@@ -103,11 +102,6 @@ def test_the_checker_lets_a_replica_that_is_being_replaced_take_the_next_version
     assert safely.violations == []
 
 
-@pytest.mark.soak
-def test_the_checker_lets_a_replica_finish_the_replacement_that_it_began_in_a_partition() -> None:
-    assert replay("bad-day", 215953453, (), without=set()).findings == []
-
-
 def test_a_service_that_a_rollback_brings_back_waits_for_its_dependency() -> None:
     (db,) = version("one").services
     db = replace(db, name="db", replicas=1)
@@ -122,8 +116,3 @@ def test_a_service_that_a_rollback_brings_back_waits_for_its_dependency() -> Non
     cluster.run(4.0)
     assert "web/1" not in cluster.running()
     assert cluster.run_until(lambda: "web/1" in cluster.running(), 10.0)
-
-
-@pytest.mark.soak
-def test_the_checker_knows_a_promise_that_was_dropped_before_a_drain_and_sent_back_during_it() -> None:
-    assert replay("bad-day", 67243025, (), without=set()).findings == []

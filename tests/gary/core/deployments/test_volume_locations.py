@@ -61,3 +61,10 @@ def test_a_reader_stays_with_formerly_written_data_unless_it_already_runs_on_ano
     known = mounting(home(A, "web/1", "/srv"), web="/srv", read_only=True)
     assert places(known, view(), "web/1") == {A}
     assert places(replace(known, promises=(promise(B, "web/1", once_healthy=True),)), view(), "web/1") == set()
+
+
+def test_a_slot_without_data_needs_one_host_of_a_group_that_concurrent_deploys_have_spread() -> None:
+    mounts = (Mount(MountType.BIND, "/srv", "/data"),)
+    writer = service("web", mounts=mounts, replicas=3, share_data=True, partition=Partition.HOLD)
+    known = state(specs={G1: spec(writer)}, homes=(home(A, "web/2", "/srv"), home(B, "web/3", "/srv")))
+    assert known.locations.nodes_of("web/1") == {A}
