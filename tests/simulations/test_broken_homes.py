@@ -152,7 +152,6 @@ def test_a_held_service_stays_on_a_failed_disk_and_restarts_when_that_works_agai
     assert world.until_served(10.0) is world.home
 
 
-@pytest.mark.every_case
 @in_both_modes
 @pytest.mark.parametrize("restarts", [False, True], ids=["same agent", "new agent"])
 def test_a_service_stays_on_an_image_that_a_full_host_has_made_unreadable(mode, restarts, monkeypatch) -> None:
@@ -204,7 +203,6 @@ def status_at(world: World, host: Host):
     return world.cluster.answer(host, "status", {"app": "shop"})
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("kind", [TakeSnapshot, StartFromSnapshot, ReserveSpace])
 def test_a_failure_that_nothing_retries_is_not_reported_for_ever(kind: type) -> None:
     world = World()

@@ -137,7 +137,6 @@ def closed_site(*services: Service) -> tuple[Site, list[bool]]:
 
 
 @pytest.mark.long
-@pytest.mark.every_case
 @pytest.mark.parametrize("with_host", [False, True], ids=("agent killed", "power cut"))
 def test_a_database_is_closed_from_before_its_start_until_it_is_loaded(with_host: bool) -> None:
     it, was_closed = closed_site(PUBLISHED, WEB)

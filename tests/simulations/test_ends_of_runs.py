@@ -59,7 +59,6 @@ def test_the_holder_may_repeat_its_claim_once_and_an_expelled_node_may_leave_its
     assert unfinished not in AddressHolders().judge(cluster)
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("is_random", "times_s", "checks"),
     [(True, [15], set()), (False, [15], {"steadiness"}), (True, range(15, 400, 110), {"steadiness"})],
@@ -78,7 +77,6 @@ def test_only_random_faults_excuse_late_writes_and_only_if_they_end(is_random, t
     assert {finding.check for finding in run.run_to_completion().findings} == checks
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("changed_bytes", "interval_s", "is_reported"), [(10**7, 2.5, False), (10**7, 1.5, True), (10**5, 2.5, True)]
 )

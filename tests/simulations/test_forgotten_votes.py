@@ -9,7 +9,7 @@ from simulations.faults.disks import roll_back_disk
 from simulations.operator_commands import CommandLog
 from tests.simulations.replicated import Replicated, database
 
-pytestmark = [pytest.mark.long, pytest.mark.every_case]
+pytestmark = pytest.mark.long
 
 
 def forget_by_a_bug(host, copy):

@@ -69,7 +69,6 @@ def kept_states(host: Host) -> dict[str, list[Contents]]:
     return {short_id(s.position): list(tree.contents.values()) for s, tree in found if s.reason == BEFORE_RESTORE}
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("kind", SERVICES)
 @pytest.mark.parametrize("with_host", [False, pytest.param(True, marks=pytest.mark.soak)], ids=("agent", "power"))
 def test_a_crash_at_any_step_leaves_the_users_data_as_the_previous_data(kind: str, with_host: bool) -> None:
@@ -90,7 +89,6 @@ def test_a_crash_at_any_step_leaves_the_users_data_as_the_previous_data(kind: st
     assert 4 < count < 39
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("kind", ["dump", "replicated files"])
 def test_a_restore_that_replaces_an_unfinished_one_names_the_same_previous_data(kind: str) -> None:
     it = Scene(SERVICES[kind], hosts=3)

@@ -79,7 +79,6 @@ RESTORES = [
 ]
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
 @pytest.mark.parametrize(("restore", "has_dump"), RESTORES)
 def test_a_holder_continues_from_the_restored_data(
@@ -95,7 +94,6 @@ def test_a_holder_continues_from_the_restored_data(
         assert live_data(home)[0].until_s >= it.loading_at_s + TRANSFER_S
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(("restore", "has_dump"), RESTORES)
 def test_a_holder_that_has_missed_the_restore_never_takes_over(
     restore: Callable[[Scene], None], has_dump: bool
@@ -147,7 +145,6 @@ def replicate_again(it: Scene) -> None:
     it.until(lambda: live_data(it.home) and serving(it.cluster))
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
 @pytest.mark.parametrize("step", [move, end_replication, replicate_again])
 def test_no_host_continues_from_a_copy_that_the_data_has_left_behind(

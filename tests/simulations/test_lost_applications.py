@@ -69,7 +69,6 @@ def test_a_loss_outlasts_gossip_and_restarts_and_is_told_to_a_new_node(is_expell
     assert safely.violations == []
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("is_reboot", [False, True], ids=["agent", "host"])
 def test_a_node_that_stops_saves_what_it_has_just_learned_although_its_disk_is_busy(is_reboot: bool) -> None:
     cluster = cluster_of(2, 1)

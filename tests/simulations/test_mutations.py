@@ -11,7 +11,7 @@ import pytest
 from simulations.run import Run
 from simulations.scenarios.library import Source
 from tests.simulations.mutations import MUTATIONS, SCENARIOS, Mutation
-from tests.simulations.support import soak
+from tests.simulations.support import long
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("gary", "gossip", "crdt")
@@ -65,7 +65,7 @@ def test_a_mutation_changes_exactly_one_place_in_the_product(mutation: Mutation)
     compile(mutated_source(mutation), mutation.file, "exec")
 
 
-@pytest.mark.parametrize("scenario", [soak(name) if name in SLOW_SCENARIOS else name for name in SCENARIOS])
+@pytest.mark.parametrize("scenario", [long(name) if name in SLOW_SCENARIOS else name for name in SCENARIOS])
 def test_a_scenario_has_no_findings_without_a_mutation(scenario: str) -> None:
     """As a quick test, this lets ``make changed`` catch bugs like those in ``mutations.py``."""
     assert run_of(scenario).run_to_completion().findings == []

@@ -80,7 +80,6 @@ def test_the_next_holder_of_an_address_resets_the_clients_of_a_dead_one() -> Non
         assert bool(lan.probed) is is_probing
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("off_s", [0.5, 1.5, 3.0, 8.0])
 def test_the_clients_of_a_holder_that_reboots_are_reset_whichever_node_holds_the_address_next(off_s: float) -> None:
     site = Site()

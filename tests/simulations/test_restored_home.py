@@ -8,7 +8,7 @@ from simulations.faults.disks import roll_back_disk
 from tests.simulations.replicated import database
 from tests.simulations.test_replication import group_on, with_copies, writers
 
-pytestmark = [pytest.mark.long, pytest.mark.every_case]
+pytestmark = pytest.mark.long
 
 
 def restored_home():

@@ -152,7 +152,6 @@ def test_the_voters_wait_as_long_as_needed_when(simulation, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("rule", REMOVALS)
-@pytest.mark.every_case
 def test_a_simulation_fails_without(rule, monkeypatch):
     simulation, old, new = REMOVALS[rule]
     source, mutant = inspect.getsource(vote_wait), {}

@@ -76,7 +76,6 @@ ENV_FILES = {
 
 
 @pytest.mark.long
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("directory", "flags", "variables"),
     [

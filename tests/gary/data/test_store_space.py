@@ -133,7 +133,6 @@ def fail_a_commit(data: Path) -> None:
         btrfs.subvolume(data.parent)
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("fail", [write_metadata_until_it_fails, fail_a_commit])
 async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with_its_writes(tmp_path, fail) -> None:
     async with host_with_disk(tmp_path, 4000) as (host, disk):
