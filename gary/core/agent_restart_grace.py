@@ -5,7 +5,8 @@ refuses connections is known to be up: its kernel reports that nothing listens. 
 briefly. If the host does not respond at all, its replicas are replaced without extra delay.
 
 This node probes only peers whose replicas it might have to replace. It starts when the peer dies, or when it first
-learns of that, and stops when the peer is back or the wait expires.
+learns of that, and stops when the peer is back or the wait expires. After all agents were down, as for an upgrade, the
+first to return probes the peers on its disk in the same way.
 """
 
 from __future__ import annotations
@@ -20,10 +21,12 @@ from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.events import EventLog
 from gary.core.io.io_requests import Dial, IoRequests
 from gary.identity import DeploymentId, NodeId
-from gossip import Swim
+from gossip import Peer, Swim
 from gossip.transport import REFUSED
 
 WAIT_S = 30.0
+FIRST_CONTACT_S = 3.0
+"""How long a starting agent leaves its peers to gossip. It fails over from those that it has not reached after 8 s."""
 LOOK_AGAIN_S = 2.0
 """The probe interval. It is shorter than the gap between the turns of the nodes that may start a failover
 (``deployments.volunteer_search``), so they act in rank order even if they notice a host failure in another order.
@@ -53,18 +56,33 @@ class AgentRestartGrace:
         self._evaluate = evaluate
         self._wait_s = wait_s
 
+    def start(self, stored: Sequence[Peer]) -> None:
+        """Probe the hosts of those ``stored`` peers of which gossip says nothing."""
+
+        def probe_unknown(now: float) -> None:
+            for peer in stored:
+                if not self._cluster.knows(peer.node):
+                    self._consider_at(peer.node, peer.address)
+
+        if stored and self._deployments:
+            self._clock.after(FIRST_CONTACT_S, probe_unknown)
+
     def consider(self, node: NodeId) -> None:
         """Probe the host of the dead ``node``, to find out before any failover whether only its agent is down.
 
         Called when the node dies, or when this node first learns which replicas it ran.
         """
-        cluster, member = self._cluster, self._swim.member(node)
+        if (member := self._swim.member(node)) is not None:
+            self._consider_at(node, member.address)
+
+    def _consider_at(self, node: NodeId, address: str) -> None:
+        cluster = self._cluster
         is_known = node in cluster.awaited or node in cluster.given_up
-        if member is None or is_known or not self._wait_s or not self._affected_deployments(node):
+        if is_known or not self._wait_s or not self._affected_deployments(node):
             return
-        if _host_of(member.address) == _host_of(self._swim.address):
+        if _host_of(address) == _host_of(self._swim.address):
             return  # Several nodes on one host simulate separate hosts, so a host that is up proves nothing.
-        self._probe(member.address, node, cluster.missing_since(node))
+        self._probe(address, node, cluster.missing_since(node))
 
     def _affected_deployments(self, node: NodeId) -> list[DeploymentId]:
         """Return the deployments and shared networks in which ``node`` has containers, and so may have connections."""
