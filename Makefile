@@ -10,8 +10,6 @@ PYTHON ?= $(shell for python in $(PYTHONS); do \
 
 VENV := .venv
 DIST := dist
-KNOWN ?= 40
-FOR ?= 5m
 STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
@@ -30,11 +28,11 @@ unexport PYTHONDONTWRITEBYTECODE
 # How many examples Hypothesis tries, see tests/conftest.py.
 PROFILE := fast
 QUICK_TESTS = -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
-LONG_SIMULATIONS := -m "long and not soak" tests/simulations --numprocesses auto
+LONG_TESTS = -m "long and not (engine or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-local check-caches soak $(SOAK) lint long engines booted simulations seeds chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background check-local check-caches soak $(SOAK) lint long engines booted simulations chaos format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -98,7 +96,7 @@ lint: $(STAMP) ## Check formatting, lint rules and types
 	$(BIN)/mypy
 
 long: $(STAMP) ## Run the slower tests that need no container engine, such as those that start agent processes
-	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
+	$(PYTEST) $(LONG_TESTS) --ignore tests/simulations
 
 engines: $(STAMP) ## Run the tests on real container engines; needs root
 	$(ON_HOSTS) -m "engine and not (booted or soak)" $(ARGS)
@@ -106,14 +104,8 @@ engines: $(STAMP) ## Run the tests on real container engines; needs root
 booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and are set up over ssh; needs root
 	$(ON_HOSTS) -m "booted and not soak" tests/installing $(ARGS)
 
-simulations: compiled ## Run the long simulation tests with this commit's share of their cases, and the first known seeds
-	$(PYTEST) -p tests.case_rotation $(LONG_SIMULATIONS) $(ARGS)
-	@$(MAKE) seeds KNOWN=2 FOR=0s
-
-seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for the duration FOR; again with replication and addresses
-	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR)
-	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --replicated
-	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --addresses
+simulations: $(STAMP) ## Run the long simulation tests that tests/gate.toml chooses
+	$(PYTEST) $(LONG_TESTS) tests/simulations
 
 # tests/soak.py records each test that passes, so that the next run continues. A finished run deletes its record.
 soak: ## Run the four parts below, which are too slow for CI; continues after an interruption or a failure
@@ -132,9 +124,6 @@ $(SOAK): soak-%:
 
 chaos: $(STAMP) $(COMPOSE) ## Run an application on real engines under random faults; needs root; ARGS=--help lists the options
 	@$(BIN)/python -m tests.chaos $(ARGS)
-
-compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
-	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s
 
 format: $(STAMP) ## Format all code
 	$(BIN)/ruff format .

@@ -19,6 +19,7 @@ from hypothesis import settings
 from gary.cli import OBJECTS_PER_COLLECTION
 from gary.cli.key_file import VARIABLE
 from tests.examples import EXAMPLES
+from tests.gate import pytest_itemcollected  # noqa: F401 (a hook)
 
 settings.register_profile("gary", max_examples=EXAMPLES, deadline=None, print_blob=True)
 settings.register_profile("fast", settings.get_profile("gary"), max_examples=EXAMPLES // 3, derandomize=True)

@@ -54,8 +54,10 @@ class Part:
 
 
 def _part_of(item):
-    parts = (part for part, marker in PARTS.items() if item.get_closest_marker(marker))
-    return next(parts) if item.get_closest_marker("soak") else None
+    if item.get_closest_marker("soak"):
+        return next(part for part, marker in PARTS.items() if item.get_closest_marker(marker))
+    is_property = item.get_closest_marker("hypothesis") and not item.get_closest_marker("engine")
+    return "simulations" if is_property else None  # CI tries fewer examples.
 
 
 def _unit_of(item):
