@@ -67,7 +67,7 @@ def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Pat
     recorded = recorded_answers(packed)
     recorded.pop("settled", None)
     for document in recorded["documents"].values():
-        del document["format"]  # Loading raises it.
+        document.pop("format", None)  # Loading raises it.
     assert list(differences(recorded, load(packed, tmp_path))) == CORRECTED.get(packed, [])
 
 
@@ -78,5 +78,9 @@ def test_every_release_has_directories() -> None:
 @pytest.mark.parametrize("format", range(formats.FIRST, formats.READS + 1))
 def test_every_format_has_a_directory_with_a_document_in_that_format(format: int) -> None:
     states = (recorded_answers(packed) for packed in PACKED if packed.parent.name == FOLDERS.get(format))
-    found = ((state["needed"], document["format"]) for state in states for document in state["documents"].values())
+    found = (  # Gary 0.1 had no format numbers.
+        (state.get("needed", 1), document.get("format", 1))
+        for state in states
+        for document in state["documents"].values()
+    )
     assert (format, format) in found, "record one; see docs/internals/formats.md"
