@@ -180,7 +180,8 @@ class BootedHost:
 
     def ask(self, path: str) -> Any:
         """Return the answer of the agent's API."""
-        return json.loads(request(Path(f"/proc/{self._systemd_pid}/root/run/gary/agent.sock"), "GET", path)[1])
+        socket = Path(f"/proc/{self._systemd_pid}/root", "run/gary/agent.sock")
+        return json.loads(request(socket, "GET", path)[1])
 
     def until(self, script: str, timeout_s: float = 0) -> None:
         """Repeat ``script`` until it succeeds."""
