@@ -134,6 +134,7 @@ class Agent:
         self._original.start()
         if not self._full_disk.reason:
             self._gossip.take(here.swim.start(now, self._seeds))
+            here.restart_grace.start(self._seeds)
         if here.advertising.only_votes:  # On other nodes, the engine's first answer does this.
             here.advertising.publish_soon()
         self._stored = Stored()
