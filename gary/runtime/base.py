@@ -20,7 +20,6 @@ from typing import Protocol, runtime_checkable
 
 from gary.data.snapshots import ReplicatedMounts
 from gary.frozen_text import HEALTH_CHECK_FAILED
-from gary.runtime.errors import RegistryTrouble as RegistryTrouble
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, MountType, Service
 

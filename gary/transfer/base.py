@@ -11,8 +11,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from gary.errors import CommandError, ErrorCode
-
 if TYPE_CHECKING:
     from gary.image_pins import Pin
 
@@ -83,10 +81,3 @@ class StreamKind(StrEnum):
     ATTACH = "attach"
     COPY = "cp"
     FORWARD = "port-forward"
-
-
-def check_has_streams(version: str, agent: str) -> None:
-    """Raise ``CommandError`` if ``agent``, which runs this ``version`` of Gary, predates streams to containers."""
-    if version.startswith(("0.1.", "0.2.")):
-        message = f"{agent} has Gary {version}, which cannot open streams to containers"
-        raise CommandError(ErrorCode.REFUSED, message, "install Gary 0.14.0 or later on that host; see 'gary upgrade'")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
@@ -134,17 +134,6 @@ def kept_in(value: object) -> KeptImages:
     """Parse the argument ``kept`` of ``resolve``. Raises ``SpecError``."""
     entries = map_of(value, "kept").items()
     return {service: None if entry is None else _RUNNING(entry, f"kept.{service}") for service, entry in entries}
-
-
-def not_upgraded(built: Collection[str]) -> CommandError:
-    """Return the error for a deploy that needs an upload while the cluster's upgrade is unfinished."""
-    names = ", ".join(sorted(built)) or "files"
-    message = f"cannot upload {names}: Gary 0.1 does not support uploads, and the cluster's upgrade is not finished"
-    hint = (
-        "upgrade all nodes, then run 'gary upgrade --finish' (this prevents downgrades); or push the image to a "
-        "registry and remove 'build'"
-    )
-    return CommandError(ErrorCode.REFUSED, message, hint)
 
 
 _WORD = text(limits.WORD_MAX)

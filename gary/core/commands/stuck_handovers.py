@@ -44,6 +44,6 @@ async def explain_declined(here: CommandedNode, deployment: Deployment, slots: S
     answers = await ask_all(here, peers, ops.REPORT, {"deployment": deployment.id})
     reports |= {node: status_json.validate_report(answer) for node, answer in answers.items()}
     for slot in slots:
-        if refusals := sorted(status_json.refusals(slot, reports, len(here.cluster.alive)).items()):
+        if refusals := sorted(status_json.refusals(slot, reports).items()):
             return f"no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}"
     return ""

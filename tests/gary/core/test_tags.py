@@ -13,7 +13,7 @@ from gary.core.commands.images.tags import ImageRequest, ImageSources, NextQuery
 from gary.core.host.capabilities import Capabilities
 from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError
-from gary.runtime.base import RegistryTrouble
+from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service
 from simulations.content.images import make_image
 

@@ -23,7 +23,7 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
-from gary.runtime.base import RegistryTrouble
+from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.spec.pinning import is_same_image
 

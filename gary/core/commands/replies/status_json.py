@@ -100,16 +100,13 @@ def report(
     declined: Mapping[Slot, Mapping[str, int]],
     address: str,
     trouble: str,
-    waiting: Json | None = None,
     sizes: Mapping[str, int] | None = None,
 ) -> Json:
     """Build this node's status report for a deployment: containers, restarts, assessments and errors.
 
-    ``waiting`` describes a deploy on this node that is waiting for older members to be upgraded. ``sizes`` has the
-    known sizes, in bytes, of the deployment's volumes on this host.
+    ``sizes`` has the known sizes, in bytes, of the deployment's volumes on this host.
     """
     return {
-        **({"waiting": waiting} if waiting else {}),
         "containers": [
             {
                 "slot": container.labels.slot,
@@ -141,7 +138,6 @@ def report(
 FAILURE: Json = {"slot": str, "generation": int, "at": float, "reason": str, "check_output": str}
 _REPORT: Json = {
     "failures": [FAILURE],
-    "waiting": {"nodes": [str], "needs": [str]},
     "containers": [
         {
             "slot": str,
@@ -415,11 +411,6 @@ def status(
         ),
         "data": data(state, names, reports),
         **({"bound_by_anonymous_volumes": bound} if (bound := services_with_anonymous_data(state)) else {}),
-        "waiting": [
-            {"node": node, "node_name": names(node), **member_report["waiting"]}
-            for node, member_report in sorted(reports.items())
-            if member_report.get("waiting")
-        ],
         "cannot_read": sorted(map(names, view.behind)),
         "resilience": {"wanted": resilience(state, view), "have": len(live_members(state, view))},
         **network(state, view, names),
@@ -466,7 +457,7 @@ def missing(
         holder = assignment.holder
         if holder is not None and (holder.state is not PromiseState.FAILING or holder.is_slow_to_start):
             continue
-        declined = refusals(slot, reports, len(view.alive))
+        declined = refusals(slot, reports)
         if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
             detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
         elif assignment.holder is not None and assignment.holder.reason_code is ReasonCode.STOPPED_BY_HAND:
@@ -517,15 +508,13 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
     return found
 
 
-def refusals(slot: Slot, reports: Mapping[NodeId, Json], alive_count: int) -> dict[str, int]:
+def refusals(slot: Slot, reports: Mapping[NodeId, Json]) -> dict[str, int]:
     """Return how many nodes declined to run the replica ``slot``, grouped by reason.
 
-    Two members may have different reasons for one node, so only the most complete report is used. Members up to 0.2
-    also count nodes that are gone, so a report with more than ``alive_count`` nodes is outdated.
+    Two members may have different reasons for one node, so only the most complete report is used.
     """
     counts = (dict(member.get("declined", {}).get(slot, {})) for member in reports.values())
-    current = (declined for declined in counts if sum(declined.values()) <= alive_count)
-    return max(current, key=lambda declined: sum(declined.values()), default={})
+    return max(counts, key=lambda declined: sum(declined.values()), default={})
 
 
 def _reported_container(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]) -> Json:
