@@ -15,14 +15,14 @@ def upgrade(
     context: typer.Context,
     finish: Annotated[
         bool,
-        typer.Option("--finish", help="Finish the upgrade. Afterwards no node can return to an older data format."),
+        typer.Option("--finish", help="Check that all nodes are upgraded, and finish the upgrade."),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Show or finish the cluster's upgrade to a new Gary version.
 
     'gary setup --upgrade' upgrades the nodes one at a time. By hand, install the new version and restart the agent.
-    Until you run --finish, the new version's features stay disabled, and you can downgrade any node by hand.
+    --finish fails while a node runs an older version. It would also enable a new data format, but 0.18 has none.
     """
     agent = client(context)
     if finish:

@@ -1,4 +1,4 @@
-"""``gary doctor`` checks for version mismatches between nodes and for an unfinished upgrade of Gary."""
+"""``gary doctor`` checks for version mismatches between nodes."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
 
 
 def upgrade(facts: HostFacts) -> Iterable[Finding]:
-    """Check for an upgrade of Gary that has not been finished with ``gary upgrade --finish``."""
+    """Check whether other nodes read a later data format than this one."""
     progress = facts.upgrade
     if progress is None:
         return
@@ -71,10 +71,5 @@ def upgrade(facts: HostFacts) -> Iterable[Finding]:
             why,
             "upgrade this node; 'gary upgrade' on another node shows the versions",
         )
-    elif progress.has_ended:
-        yield Finding("upgrade", Severity.OK, "no upgrade is in progress")
     else:
-        why = "features that the older version does not support stay disabled until the upgrade is finished"
-        first = f"upgrade {listed(progress.older)}, then " if progress.older else ""
-        remedy = f"{first}run 'gary upgrade --finish'; after that, no node can be downgraded"
-        yield Finding("upgrade", Severity.WARNING, "the upgrade of Gary is not finished", why, remedy)
+        yield Finding("upgrade", Severity.OK, "no upgrade is in progress")
