@@ -22,10 +22,12 @@ def database(partition: Partition = Partition.FAILOVER, replicate: Replicate | N
 
 
 class Replicated:
-    """A cluster with private networks and the safety checkers. Nothing is deployed at first."""
+    """A cluster with private networks and the safety checkers. Nothing is deployed, unless ``cluster`` is given."""
 
-    def __init__(self, count: int = 3, seed: int = 1, *, release: str = "", **settings: Any) -> None:
-        self.cluster = cluster_of(count, seed, has_private_networks=True, **settings)
+    def __init__(
+        self, count: int = 3, seed: int = 1, *, release: str = "", cluster: Cluster | None = None, **settings: Any
+    ) -> None:
+        self.cluster = cluster or cluster_of(count, seed, has_private_networks=True, **settings)
         for host in self.cluster.hosts if release else ():
             replace_with_release(self.cluster, host, release)
             self.cluster.run(2.0)

@@ -48,8 +48,8 @@ DB, WEB = writer("db"), writer("web", depends_on=(Dependency("db"),))
 class Shop(Replicated):
     """``found``: for each start of a service, the number of earlier starts whose writes it found."""
 
-    def __init__(self, count: int = 3) -> None:
-        super().__init__(count)
+    def __init__(self, count: int = 3, **options: Any) -> None:
+        super().__init__(count, **options)
         self.found: dict[str, list[int]] = {}
         self.cluster.driver.watch_starts(self._started)
         for host in self.cluster.hosts:

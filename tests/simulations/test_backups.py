@@ -37,6 +37,7 @@ from gary.spec import (
     to_json,
 )
 from gary.spec.repositories import secret_file
+from simulations.cluster import Cluster
 from simulations.content.backup_repositories import SimulatedRepository
 from simulations.content.host_data import TORN, Contents, written_keys
 from simulations.host import Host
@@ -70,9 +71,16 @@ class Site:
     """A watched cluster. ``starts`` has each container start, with the data that it found."""
 
     def __init__(
-        self, spec: Spec | None, *, hosts: int = 3, seed: int = 1, after: Site | None = None, **options: Any
+        self,
+        spec: Spec | None,
+        *,
+        hosts: int = 3,
+        seed: int = 1,
+        after: Site | None = None,
+        cluster: Cluster | None = None,
+        **options: Any,
     ) -> None:
-        self.cluster = cluster = cluster_of(hosts, seed, **options)
+        self.cluster = cluster = cluster or cluster_of(hosts, seed, **options)
         self.store = cluster.transfer_service.backups
         self.safely = Safely(b"shop")
         self.starts: list[tuple[str, Contents]] = []

@@ -28,8 +28,8 @@ long, soak = pytest.mark.long, pytest.mark.soak
 class World:
     """Three hosts. Each deploy, and Compose, leaves a mark in the data at ``/data``."""
 
-    def __init__(self, mount=VOLUME, *others):
-        self.cluster = cluster_of(3, 1, has_private_networks=True)
+    def __init__(self, mount=VOLUME, *others, cluster=None):
+        self.cluster = cluster or cluster_of(3, 1, has_private_networks=True)
         self.first, self.second, self.third = self.cluster.hosts
         self.mount, self.others = mount, others
 
