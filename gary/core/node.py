@@ -609,10 +609,7 @@ class Node:
         name, pending_deploy = self.deployments[deployment].name, self.deployments[deployment].pending_deploy
         self._drop(deployment)
         if pending_deploy is not None:
-            message = (
-                "discarded a deploy that was waiting on this node for other nodes to be upgraded; deploy again "
-                "from another node"
-            )
+            message = "discarded a deploy that was waiting on this node for an upgrade; deploy it again"
             self.events.tell("deploy", message, deployment=name)
         self.left_deployments[deployment] = None
         if len(self.left_deployments) > PARTED_MAX:

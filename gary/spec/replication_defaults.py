@@ -1,7 +1,7 @@
 """Carry the top-level ``x-gary.replicate`` to the agent, for services whose Compose keys show no data.
 
 Only the agent can find the data in such a service's image or in a system path. The settings travel in a service label,
-which an agent of Gary 0.14 accepts and ignores. Later agents remove it before they store the spec.
+which the agent removes before it stores the spec.
 """
 
 from __future__ import annotations

@@ -167,6 +167,22 @@ def test_a_database_whose_host_is_lost_during_the_upgrade_does_not_start_empty(f
     assert cluster.run_until(lambda: "db/1" in cluster.running(), 30.0)
 
 
+def test_a_database_that_was_stopped_before_the_upgrade_starts_only_on_its_data() -> None:
+    cluster = settled(unfinished(formats.FIRST), SHOP)
+    home = database(cluster)
+    others = [host for host in cluster.hosts if host is not home]
+    cluster.answer(home, "scale", {"app": "shop", "services": {"db": 0}})
+    cluster.run(20.0)
+    cluster.kill(home)
+    install(cluster, others)
+    cluster.run(20.0)
+    cluster.answer(others[0], "scale", {"app": "shop", "services": {"db": 1}})
+    cluster.run(30.0)
+    assert "db/1" not in cluster.running()
+    install(cluster, [home])
+    assert database(cluster) is home
+
+
 @pytest.mark.parametrize("index", range(3))
 def test_an_outdated_copy_does_not_send_a_database_back_to_the_host_that_it_has_left(index: int) -> None:
     cluster, former, others = with_unhealthy_database()

@@ -14,6 +14,7 @@ from gary.core.io.snapshot_requests import DeleteSnapshots, ExportData, Snapshot
 from gary.core.stored.stored_records import put_notices
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
+from gary.storage.base import PutRecord, Table
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import Members
 from simulations.checkers.data_loss import DataLoss
@@ -211,6 +212,17 @@ def test_a_host_that_once_knew_heal_may_not_take_over_with_hold() -> None:
     group.candidacy.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
     assert world.until_served(but=home) is holder
     assert [text.endswith("without a command") for text in said(checker)] == [True]
+
+
+def test_only_a_member_may_store_a_deploy_that_waits() -> None:
+    world = Replicated(4)
+    home = world.deploy(database(HOLD, ONE_COPY))
+    world.cluster.run(5.0)
+    (id,) = home.agent.deployments
+    outsider = next(host for host in world.cluster.hosts if not host.agent.deployments)
+    for host in (home, outsider):
+        world.safely.wrote(world.cluster, host, [PutRecord(Table.DEPLOYMENT, id, b"shop")])
+    assert world.safely.violations == [f"{outsider.name} stored b'shop' on disk outside a deployment's document"]
 
 
 def test_only_a_member_may_store_a_notice_that_names_an_application() -> None:

@@ -90,9 +90,7 @@ class Planner:
         try:
             free = (await self._node.tasks.call(node, ops.DATA_CAPACITY, {}, REQUEST_TIMEOUT_S)).get("free_bytes")
         except CommandError as error:
-            return (
-                "its Gary version cannot receive data; upgrade it" if error.code is ErrorCode.REFUSED else error.message
-            )
+            return error.message
         if not isinstance(free, int):
             return "it sent an invalid reply"
         if free < size_bytes:

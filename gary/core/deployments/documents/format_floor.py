@@ -11,8 +11,10 @@ their nodes as homes, because the slot may have moved since the copy was last sy
 from __future__ import annotations
 
 from gary import formats
+from gary.core.deployments.data.home_nodes import GUESSED_TURN
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.state import Move, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 
 
 def raise_format(state: State, draft: Draft) -> None:
@@ -22,3 +24,18 @@ def raise_format(state: State, draft: Draft) -> None:
     claims = [promise.claim for promise in state.promises if state.has_data(promise.slot)]
     if state.format == formats.FIRST and claims:
         draft.record_early_claims(claims)
+
+
+def bind_stopped_slots(state: State, view: ClusterView, draft: Draft) -> None:
+    """Give each slot that was stopped in format 1 the node where it last ran, before compaction drops that promise.
+
+    Call this once the document is synced with all members. Any other member that is down may know of a later start.
+    """
+    for slot, promises in state.by_slot.items():
+        ran = [each for each in promises if each.once_healthy and each.claim in state.early_claims]
+        if not ran or slot in state.active_promises or slot in state.recorded_homes or slot in state.latest_moves:
+            continue
+        node = max(each.claim for each in ran).node
+        is_informed = all(member in view.alive for member in state.holders if member != node)
+        if is_informed and state.has_data(slot) and (node, slot) not in state.releases:
+            draft.move(Move(slot, GUESSED_TURN, node))
