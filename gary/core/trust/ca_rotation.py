@@ -155,4 +155,4 @@ class CaRotation:
         for copy in message.copies:
             if (earlier := here.standing.secret(copy[:PUBLIC_SIZE_BYTES])) is not None:
                 return earlier.key.open(here.key.open(copy[PUBLIC_SIZE_BYTES:]))
-        return here.key.open(message.secret)
+        raise BadSeal("no copy is encrypted for a CA key of this node")

@@ -320,11 +320,7 @@ class _Examination:
         return NetworkFacts(obstacles, networks.failure) if obstacles or networks.are_on else None
 
     def _upgrade(self) -> UpgradeFacts:
-        here = self._node
-        reads = formats_by_node(here.swim, here.cluster)
-        latest = max(reads.values())
-        older = tuple(sorted(here.cluster.display_name(node) for node in reads if reads[node] < latest))
-        return UpgradeFacts(latest <= formats.FLOOR, older, latest > formats.READS)
+        return UpgradeFacts(max(formats_by_node(self._node.swim, self._node.cluster).values()) > formats.READS)
 
     def _peers(self) -> list[PeerFacts]:
         here, found, replaced = self._node, [], self._node.losses.find_replaced()

@@ -138,14 +138,8 @@ class TrustFacts:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeFacts:
-    """The progress of the cluster's upgrade to a new version of Gary.
+    """``is_older``: another node reads a newer data format than this one."""
 
-    ``has_ended``: the upgrade is finished, so no node can be downgraded. ``older``: the nodes that run an older
-    version. ``is_older``: this node is one of them.
-    """
-
-    has_ended: bool
-    older: tuple[str, ...] = ()
     is_older: bool = False
 
 
