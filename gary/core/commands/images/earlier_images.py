@@ -14,6 +14,7 @@ from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each, older_version
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.retained_records import last_version
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
@@ -52,7 +53,7 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
 
 
 def _in_document(state: State, spec: Spec) -> Iterator[tuple[str, Pin]]:
-    homes = set(map(service_of, state.home_by_slot))
+    homes = set(map(service_of, stored_data(state)))
     for service in spec.services:
         if service.name in homes and service.name not in state.services:
             before = last_version(state, service.name)
