@@ -263,9 +263,8 @@ class LedgerStatements:
 class Entrust:
     """Message that asks the receiver to store a copy of a new CA key before the sender publishes the CA rotation.
 
-    ``rotation`` is the statement that will announce the new CA. ``secret`` is the key, encrypted for the receiver.
-    Since format 7, ``secret`` is empty. Each of ``copies`` is then the key, encrypted for an earlier CA and then for
-    the receiver, after the public key of that CA.
+    ``rotation`` is the statement that will announce the new CA. ``secret`` is always empty. Each of ``copies`` is
+    the key, encrypted for an earlier CA and then for the receiver, after the public key of that CA.
     """
 
     rotation: bytes

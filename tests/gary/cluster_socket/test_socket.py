@@ -242,10 +242,13 @@ def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(
     subprocess.run(command, cwd=Path(__file__).parents[3], check=True)
     shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
     program = """
-import pathlib, sys
+import asyncio, pathlib, sys
 from gary.cluster_socket import base, supervisor
-served = supervisor.SocketSupervisor(pathlib.Path(sys.argv[1])).serve({"key": base.Listing((), (), (), ())})
-print(served["key"], end="")
+async def main():
+    servers = supervisor.ClusterSocketServers(pathlib.Path(sys.argv[1]))
+    print((await servers.serve({"key": base.Listing((), (), (), ())}))["key"], end="")
+    await servers.close()
+asyncio.run(main())
 """
     old_agent = partial(subprocess.check_output, [sys.executable, "-c", program, host.root], cwd=tmp_path / "old")
     identity, old_server = old_agent(text=True), host.server_pid()

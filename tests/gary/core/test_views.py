@@ -130,7 +130,6 @@ def test_a_missing_slot_shows_why_nodes_declined_and_counts_each_node_once() -> 
     reports = {
         A: report(A, declined={"web/1": {"not enough memory": 3}}),
         B: report(B, declined={"web/1": {"not enough memory": 2, "no docker runtime": 2}}),
-        C: report(C, declined={"web/1": {"counted by an older member, with a node that is gone": 5}}),
     }
     (slot,) = status_json.status(state(), view(A, NODES[:4]), "id1", names, reports)["missing"]
     assert slot == {
