@@ -11,14 +11,14 @@ CHOSEN: dict[str, dict[str, list[str]]] = tomllib.loads((ROOT / "tests/gate.toml
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    file, _, name = item.nodeid.partition("::")
-    function, case = split(name)
+    file, function, case = split(item.nodeid)
     chosen = CHOSEN.get(file, {}).get(function)
     if chosen is not None and case not in chosen and item.get_closest_marker("long"):
         item.add_marker(pytest.mark.soak)
 
 
-def split(name: str) -> tuple[str, str]:
-    """Return the function and the case in a test's name. The case is empty if the function has no parameters."""
+def split(test: str) -> tuple[str, str, str]:
+    """Return the file, the function and the case in a test's ID. The case is empty without parameters."""
+    file, _, name = test.partition("::")
     function, _, case = name.partition("[")
-    return function, case.removesuffix("]")
+    return file, function, case.removesuffix("]")

@@ -14,7 +14,15 @@ def collected(session: pytest.Session, file: str) -> list[pytest.Item]:
     """Return the tests in ``file``, with the markers that ``gate.toml`` gives them."""
     if not (gate.ROOT / file).exists():
         return []
-    return list(session.genitems(pytest.Module.from_parent(session, path=gate.ROOT / file)))
+    items = list(items_in(pytest.Module.from_parent(session, path=gate.ROOT / file)))
+    for item in items:
+        gate.pytest_itemcollected(item)
+    return items
+
+
+def items_in(collector: pytest.Collector) -> Iterator[pytest.Item]:
+    for node in collector.collect():
+        yield from [node] if isinstance(node, pytest.Item) else items_in(node)
 
 
 def is_in_ci(item: pytest.Item) -> bool:
@@ -23,7 +31,8 @@ def is_in_ci(item: pytest.Item) -> bool:
 
 def stale_entries(session: pytest.Session) -> Iterator[str]:
     for file, functions in gate.CHOSEN.items():
-        long = {gate.split(item.name): item for item in collected(session, file) if item.get_closest_marker("long")}
+        items = collected(session, file)
+        long = {gate.split(item.nodeid)[1:]: item for item in items if item.get_closest_marker("long")}
         in_ci = {name for name, item in long.items() if is_in_ci(item)}
         yield from (f"{file}::{name}" for name in functions.keys() - {function for function, _ in long})
         for function, cases in functions.items():
@@ -47,7 +56,7 @@ def test_only_the_unlisted_long_cases_of_a_listed_function_leave_ci(
     def left_out(functions: dict[str, list[str]]) -> list[str]:
         monkeypatch.setattr(gate, "CHOSEN", {MUTATIONS: functions})
         items = collected(request.session, MUTATIONS)
-        return [gate.split(item.name)[1] for item in items if item.name.startswith(function) and not is_in_ci(item)]
+        return [item.callspec.id for item in items if item.name.startswith(function) and not is_in_ci(item)]
 
     function = "test_a_scenario_has_no_findings_without_a_mutation"
     assert left_out({}) == []
