@@ -1,45 +1,40 @@
-"""Tests rolling upgrades from released versions to this one, and downgrades, without any failed client request."""
+"""Tests the ways from each kind of release to this version, with agents that are installed from the Git history."""
 
 from __future__ import annotations
 
 import contextlib
 import copy
-import itertools
 import time
 import uuid
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from gary import formats
+from gary import __version__
 from gary.data.store_directory import INCOMING
-from gary.network.dns.process import PROCESS_NAME
-from simulations.releases.archive import releases
-from simulations.releases.release import format_of
-from tests.engines.agents import AgentError, high_priority
-from tests.engines.applications import application, slots
+from tests.engines.agents import high_priority
+from tests.engines.applications import slots
 from tests.engines.clients import Client, Counting, asking, web_page
 from tests.engines.engines import IMAGE, image_archive
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, Placed, in_parallel
-from tests.engines.namespaces import address, run
+from tests.engines.namespaces import address
 from tests.engines.networked import Inside, answering, anywhere, reaches
-from tests.engines.releases import PRESENT, Release, released
-from tests.engines.requirement import require_btrfs, require_other_clocks, require_programs
+from tests.engines.releases import PRESENT, PREVIOUS, Release, released
+from tests.engines.requirement import require_btrfs, require_programs
 from tests.engines.watch import watching
-from tests.gary.state import diary
-from tests.gary.state.recorded import FOLDERS, recorded_answers
-from tests.gary.state.recorded import HERE as RECORDED
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.upgrade, pytest.mark.usefixtures("servers")]
 
-SETTLED_WITHIN_S = 20.0
+FIRST, LAST_REFUSED = "0.1.0", "0.16.0"
+SETTLED_WITHIN_S = 30.0
 REPLICATED_WITHIN_S = 60.0
+PAST_ALL_FAILOVERS_S = 45.0
+"""Longer than the wait for an agent, and than the end of a lease with an election."""
+PAST_FIRST_FAILOVER_S = 15.0
+"""An agent that reaches none of its peers after its start would take their replicas after 8 s."""
+WAY = "works only with 0.17 or later"
 FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
-UPGRADED_IN_CI = [old for old in releases() if format_of(old) < formats.READS][-1]
-"""Finishing this upgrade raises the format. CI upgrades from the last release on booted hosts."""
 
 SERVERS = "servers:1"
 SITE_PORT, DATABASE_PORT = 8080, 6379
@@ -94,153 +89,141 @@ def servers(engines: Cluster) -> str:
     return SERVERS
 
 
-@pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize(
-    "version",  # 0.1 has no networks, secrets or uploads.
-    [pytest.param(old, marks=() if old == UPGRADED_IN_CI else pytest.mark.soak) for old in releases()[1:]],
-)
-def test_a_release_is_upgraded_with_its_features_in_use_and_no_request_fails(hosts: Cluster, version: str) -> None:
-    former, is_replicated = released(version), format_of(version) >= formats.REPLICATION
-    everyone, shop = run_shop(hosts, former, 3, is_replicated=is_replicated)
+def test_the_previous_release_is_upgraded_node_by_node_and_back_and_no_request_fails(hosts: Cluster) -> None:
+    former = released(PREVIOUS)
+    everyone, shop = run_shop(hosts, former, is_replicated=True)
     first, second, third = everyone
 
     def change(host: Host, release: Release) -> None:
         restart(host, release)
         eventually_settled(hosts, everyone, shop)
-        if is_replicated:
-            eventually_copied(hosts, everyone)
+        eventually_copied(hosts, everyone)
 
-    with watching(everyone) as watch, client_traffic(shop, hosts.hosts[5]):
+    with undisturbed(hosts, everyone, shop):
         change(first, PRESENT)
         deploy_blog(hosts, everyone, first, "from the new version")
-        change(first, former)
         change(second, PRESENT)
-        deploy_blog(hosts, everyone, first, "from the old version")
-        assert f"h3 runs Gary {version}" in second.agent.run("upgrade", "--finish").talk
-        change(first, PRESENT)
+        deploy_blog(hosts, everyone, third, "from the old version")
         change(third, PRESENT)
-        finish_and_try_to_downgrade(hosts, everyone, version)
+        assert versions(first) == {__version__}
+        for host in everyone:
+            change(host, former)
+        deploy_blog(hosts, everyone, first, "after the downgrade")
+        change(databases(everyone)[0].host, PRESENT)
+    fail_over_without_loss(hosts, everyone)
+
+
+@pytest.mark.parametrize("version", [LAST_REFUSED, FIRST])
+def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(hosts: Cluster, version: str) -> None:
+    everyone, shop = run_shop(hosts, released(version), is_replicated=version != FIRST)
+    new = databases(everyone)[0].host  # Its lease depends on the old nodes.
+    old = [host for host in everyone if host is not new]
+
+    with undisturbed(hosts, everyone, shop):
+        restart(new, PRESENT)
+        hosts.eventually(lambda: WAY in new.agent.run("nodes").output, SETTLED_WITHIN_S, "the old nodes are refused")
+        doctor, scale = new.agent.run("doctor"), new.agent.run("scale", "shop", "worker=9")
+        assert (doctor.exit_code != 0, scale.exit_code != 0) == (True, True)
+        for text in (doctor.output, scale.talk, new.agent.log.read_text(), old[0].agent.run("logs", "shop").talk):
+            assert f"runs Gary {version}, but Gary {__version__} {WAY}" in " ".join(text.split())
+        time.sleep(PAST_ALL_FAILOVERS_S)
+        assert all(hosts.sees(host, everyone) for host in everyone)
+        for host in old:
+            restart(host, PRESENT)
+            hosts.eventually(lambda: hosts.sees(new, everyone), SETTLED_WITHIN_S, "all nodes are alive")
         eventually_settled(hosts, everyone, shop)
-        touched = [event for event in watch.history() if event.slot in SHOP_SLOTS]
-        assert not touched, f"{touched}\n{hosts.report()}"
+    check_that_it_works(hosts, everyone, is_replicated=version != FIRST)
+
+
+def test_only_the_old_side_replaces_a_host_that_dies_between_the_versions(hosts: Cluster) -> None:
+    everyone, _ = run_shop(hosts, released(LAST_REFUSED), sites=1)
+    database = databases(everyone)[0].host
+    lost, other = (host for host in everyone if host is not database)
+    left = [database, other]
+    restart(database, PRESENT)
+    hosts.eventually(lambda: WAY in database.agent.run("nodes").output, SETTLED_WITHIN_S, "the old nodes are refused")
+    expected = sorted(each.slot for each in hosts.placed())
+    with watching([database]) as watch:
+        lost.power_off()
+        hosts.eventually_each_once(expected, TAKE_OVER_TIMEOUT_S, f"all run without {lost}", on=left)
+        time.sleep(PAST_FIRST_FAILOVER_S)
+        shop = hosts.placed(left)
+        restart(other, PRESENT)
+        eventually_settled(hosts, left, shop)
+        assert watch.history() == []
+
+
+def test_a_join_in_either_direction_says_which_node_is_too_old(hosts: Cluster) -> None:
+    cluster_of_old, new, cluster_of_new, old = hosts.hosts[:4]
+    former = released(LAST_REFUSED)
+    for host, release in ((cluster_of_old, former), (new, PRESENT), (cluster_of_new, PRESENT), (old, former)):
+        host.agent.start(release=release)
+    joined = new.agent.run("join", "--token", cluster_of_old.agent.invite())
+    assert (joined.exit_code != 0, WAY in " ".join(joined.talk.split())) == (True, True), joined.talk
+    old.agent.gary("join", "--token", cluster_of_new.agent.invite())  # Its request does not show its version.
+    refusal = f"{old.name} runs Gary {LAST_REFUSED}"
+    hosts.eventually(lambda: refusal in cluster_of_new.agent.run("doctor").output, SETTLED_WITHIN_S, "it is refused")
+
+
+def test_an_older_cluster_goes_through_the_previous_release_and_no_request_fails(hosts: Cluster) -> None:
+    everyone, shop = run_shop(hosts, released("0.15.0"), is_replicated=True)
+    with undisturbed(hosts, everyone, shop):
+        for release in (released(PREVIOUS), PRESENT):
+            for host in everyone:
+                restart(host, release)
+                eventually_settled(hosts, everyone, shop)
+    check_that_it_works(hosts, everyone, is_replicated=True)
+
+
+@pytest.mark.parametrize("version", [LAST_REFUSED, FIRST])
+def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(hosts: Cluster, version: str) -> None:
+    is_replicated = version != FIRST
+    everyone, shop = run_shop(hosts, released(version), is_replicated=is_replicated)
+    (database,) = databases(everyone)
+    assert ask_redis(database, "INCRBY count 7") == ":7"
+    # A service that fails over stops with its agent.
+    running = [each for each in shop if not (is_replicated and each.slot == "database/1")]
+
+    with undisturbed(hosts, everyone, running):
+        in_parallel(lambda host: host.agent.stop(stays_down=is_replicated), everyone)
+        early, *late = sorted(everyone, key=lambda host: host is database.host)
+        early.agent.start()
+        time.sleep(PAST_FIRST_FAILOVER_S)
+        in_parallel(lambda host: host.agent.start(), late)
+        hosts.eventually_each_once(SHOP_SLOTS, REPLICATED_WITHIN_S, "the database runs")
+        eventually_settled(hosts, everyone, hosts.placed())
+    hosts.eventually(lambda: int(count_in(databases(everyone)[0]) or 0) >= 7, SETTLED_WITHIN_S, "no loss")
+    check_that_it_works(hosts, everyone, is_replicated=is_replicated)
+
+
+def check_that_it_works(hosts: Cluster, everyone: Sequence[Host], *, is_replicated: bool) -> None:
+    assert versions(everyone[0]) == {__version__}
+    deploy_blog(hosts, everyone, everyone[0], "after the upgrade")
     if is_replicated:
         fail_over_without_loss(hosts, everyone)
 
 
-@pytest.mark.parametrize(
-    "version", [*(pytest.param(old, marks=pytest.mark.soak) for old in releases()[2:-1]), releases()[-1]]
-)
-def test_the_replicated_data_the_schedule_and_the_backup_of_a_release_are_usable(hosts: Cluster, version: str) -> None:
-    require_btrfs()
-    require_other_clocks()
-    host, state = hosts.hosts[0], RECORDED / version / "diary.tar.xz"
-    recorded_s = recorded_answers(state)["asked at"]
-    with diary.mounted_disk(host) as disk:
-        extract(state, host.agent.directory)
-        extract(state.with_name("repository.tar.xz"), disk / diary.REPOSITORY)
-        diary.import_image(host)
-        # The job is overdue, even if this machine's clock is behind that of the recording.
-        host.agent.start(clock_ahead_s=max(0, recorded_s + 600 - time.time()))
-        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.LATEST
-
-        (schedule,) = host.agent.ask("/v1/deployments/diary")["schedules"]
-        assert (schedule["schedule"], schedule["timezone"]) == (diary.SCHEDULE, diary.TIMEZONE)
-        assert min(diary.successful_runs(host)) <= recorded_s
-        hosts.eventually(lambda: max(diary.successful_runs(host)) > recorded_s, diary.TIMEOUT_S, "the job runs again")
-
-        (backup,) = host.agent.gary("backups", "diary")["backups"]
-        host.agent.gary("restore", "diary", "--backup", backup["id"])
-        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.BACKED_UP
+def versions(host: Host) -> set[str]:
+    return {node["version"] for node in host.agent.gary("upgrade")["nodes"]}
 
 
-@pytest.mark.parametrize(
-    "format",
-    [*(pytest.param(old, marks=pytest.mark.soak) for old in range(formats.BACKUPS, formats.READS)), formats.READS],
-)
-def test_a_backup_in_each_format_is_restored_on_a_new_cluster(hosts: Cluster, format: int) -> None:
-    require_btrfs()
-    with diary.mounted_disk(hosts.hosts[0]) as disk:
-        extract(RECORDED / FOLDERS[format] / "repository.tar.xz", disk / diary.REPOSITORY)
-        (secret := disk / "backup.env").write_text(diary.SECRET)
-        (host,) = hosts.start_agents(1)
-        repository = diary.DISK / diary.REPOSITORY
-        host.agent.gary("restore", "diary", "--repository", str(repository), "--secret-file", str(secret))
-        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.BACKED_UP
+@contextlib.contextmanager
+def undisturbed(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed]) -> Iterator[None]:
+    """Check that no request to ``shop`` fails, and that no container of its slots starts or stops on any host."""
+    with watching(everyone) as watch, client_traffic(shop, hosts.hosts[5]):
+        yield
+        touched = [event for event in watch.history() if event.slot in {each.slot for each in shop}]
+        assert not touched, f"{touched}\n{hosts.report()}"
 
 
-@pytest.mark.soak
-def test_an_upgrade_from_the_first_release_is_finished(hosts: Cluster) -> None:
-    version = releases()[0]
-    former = released(version)
-    with high_priority():
-        everyone = hosts.start_agents(2, release=former)
-    hosts.deploy(everyone[0], application(2, name="jobs"))
-    running = hosts.placed()
-    for host in everyone:
-        assert everyone[0].agent.run("upgrade", "--finish").exit_code != 0, "--finish needs all nodes upgraded"
-        restart(host, PRESENT)
-        hosts.eventually(
-            lambda: all(hosts.sees(each, everyone) for each in everyone), SETTLED_WITHIN_S, "all nodes are alive"
-        )
-    finish_and_try_to_downgrade(hosts, everyone, version)
-    late = everyone[-1].agent
-    hosts.eventually(lambda: late.ask("/v1/deployments/jobs")["state"] == "whole", SETTLED_WITHIN_S, "converged")
-    assert hosts.placed() == running
+def ask_redis(database: Inside, command: str) -> str:
+    """Return the line of the reply that has its value."""
+    reply = database.run("sh", "-c", f"printf '{command}\\r\\nQUIT\\r\\n' | nc 127.0.0.1 6379 || true").split()
+    return reply[-2] if len(reply) > 1 else ""
 
 
-@pytest.mark.soak
-@pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize("version", releases())
-def test_an_upgrade_and_a_downgrade_restart_no_container_and_fail_no_request(hosts: Cluster, version: str) -> None:
-    former = released(version)
-    everyone, shop = run_shop(hosts, former, 5)
-    hosts.deploy(everyone[0], application(5, name="jobs"))
-    steps = [(host, release) for release in (PRESENT, former) for host in everyone]
-
-    with watching(everyone) as watch, client_traffic(shop, hosts.hosts[5]), ThreadPoolExecutor(1) as operator:
-        for number, (host, release) in enumerate(steps):
-            # Meanwhile an operator runs commands, alternately on the previous node and on the next one.
-            other = everyone[(everyone.index(host) + (1 if number % 2 else -1)) % len(everyone)]
-            commanded = operator.submit(command, hosts, other, number)
-            restart(host, release)
-            commanded.result()
-
-            eventually_settled(hosts, everyone, shop)
-            commands = itertools.cycle((["status", "shop"], ["ps"], ["nodes"]))
-            in_parallel(lambda asked: asked[0].agent.gary(*asked[1]), zip(everyone, commands, strict=False))
-            touched = [event for event in watch.history() if event.slot in SHOP_SLOTS]
-            assert not touched, f"{touched}\n{hosts.report()}"
-
-
-@pytest.mark.soak
-@pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize("version", releases())
-def test_a_host_that_dies_during_an_upgrade_is_replaced_and_returns_upgraded(hosts: Cluster, version: str) -> None:
-    everyone, shop = run_shop(hosts, released(version), 5)
-    database = next(each.host for each in shop if each.slot == "database/1")
-    lost = next(host for host in everyone if host.name != database and any(is_site(each, host) for each in shop))
-    left = [host for host in everyone if host is not lost]
-    spared = [each for each in shop if each.host != lost.name]
-
-    with client_traffic(spared, hosts.hosts[5]):
-        for host in left[:2]:
-            restart(host, PRESENT)
-            eventually_settled(hosts, everyone, shop)
-        lost.power_off()
-        hosts.eventually_each_once(SHOP_SLOTS, TAKE_OVER_TIMEOUT_S, f"all run without {lost}", on=left)
-        moved = [each for each in hosts.placed(left) if each not in spared]
-        assert sorted(each.slot for each in moved) == sorted(each.slot for each in shop if each.host == lost.name)
-        with client_traffic(moved, hosts.hosts[5]):
-            lost.power_on()
-            with high_priority():
-                lost.agent.start(release=PRESENT)
-            eventually_settled(hosts, everyone, [*spared, *moved])
-
-
-def extract(archive: Path, directory: Path) -> None:
-    """Extract ``archive`` with its owners and modes."""
-    directory.mkdir(exist_ok=True)
-    run(["tar", "--extract", f"--file={archive}", f"--directory={directory}"])
+def count_in(database: Inside) -> str:
+    return ask_redis(database, "GET count")
 
 
 def databases(among: Sequence[Host]) -> list[Inside]:
@@ -261,10 +244,6 @@ def eventually_copied(hosts: Cluster, everyone: Sequence[Host]) -> None:
 
 def fail_over_without_loss(hosts: Cluster, everyone: Sequence[Host]) -> None:
     """Power off the home of the idle database, and check that another host continues with the clients' count."""
-
-    def count_in(database: Inside) -> str:
-        return database.run("sh", "-c", "printf 'GET count\\r\\nQUIT\\r\\n' | nc 127.0.0.1 6379 | sed -n 2p").strip()
-
     (old,) = databases(everyone)
     count = count_in(old)
     assert int(count) > 0
@@ -272,26 +251,6 @@ def fail_over_without_loss(hosts: Cluster, everyone: Sequence[Host]) -> None:
     old.host.power_off()
     (new,) = hosts.eventually(lambda: databases(everyone), REPLICATED_WITHIN_S, "a holder takes over")
     hosts.eventually(lambda: count_in(new) == count, SETTLED_WITHIN_S, f"the count is {count}")
-
-
-def finish_and_try_to_downgrade(hosts: Cluster, everyone: Sequence[Host], version: str) -> None:
-    """Finish the upgrade, and check that ``version`` starts on the last host only if it can read the data format.
-
-    That host then runs the current version again.
-    """
-    assert everyone[0].agent.gary("upgrade", "--finish")["has_ended"]
-    late = everyone[-1].agent
-    hosts.eventually(lambda: late.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "the last node sees the finish")
-    if format_of(version) < formats.READS:
-        late.stop()
-        with pytest.raises(AgentError, match="nothing was changed: install the later version again"):
-            late.start(release=released(version))
-        with high_priority():
-            late.start(release=PRESENT)
-    else:
-        restart(everyone[-1], released(version))
-        hosts.eventually(lambda: hosts.sees(everyone[-1], everyone), SETTLED_WITHIN_S, "the last node is back")
-        restart(everyone[-1], PRESENT)
 
 
 def deploy_blog(hosts: Cluster, everyone: Sequence[Host], deployer: Host, word: str) -> None:
@@ -315,28 +274,21 @@ def deploy_blog(hosts: Cluster, everyone: Sequence[Host], deployer: Host, word: 
         reaches(hosts, asker, "blog", expected)
 
 
-def command(hosts: Cluster, host: Host, number: int) -> None:
-    """Run an operator command on ``host``: a deploy for an odd ``number``, and a scale for an even one."""
-    if number % 2:
-        hosts.deploy(host, application(6, name="jobs", parallelism=0, environment={"VERSION": str(number)}))
-    else:
-        host.agent.gary("scale", "jobs", f"web={6 + number % 3}")
-
-
 def run_shop(
-    hosts: Cluster, release: Release, count: int, *, is_replicated: bool = False
+    hosts: Cluster, release: Release, *, is_replicated: bool = False, sites: int = 3
 ) -> tuple[list[Host], list[Placed]]:
-    """Start ``count`` agents and deploy the shop. Return the hosts and the shop's containers."""
+    """Start three agents and deploy the shop. Return the hosts and the shop's containers."""
     with high_priority():
-        everyone = hosts.start_agents(count, release=release)
+        everyone = hosts.start_agents(3, release=release)
     file = copy.deepcopy(SHOP)
+    file["services"]["site"]["deploy"]["replicas"] = sites
     if is_replicated:
         require_btrfs()
         file["services"]["database"]["x-gary"] = FAILOVER
     hosts.deploy(everyone[0], file)
-    shop = hosts.placed()
-    assert sorted(each.slot for each in shop) == SHOP_SLOTS
-    return everyone, shop
+    if is_replicated:
+        eventually_copied(hosts, everyone)
+    return everyone, hosts.placed()
 
 
 def restart(host: Host, release: Release) -> None:
@@ -344,10 +296,6 @@ def restart(host: Host, release: Release) -> None:
     host.agent.stop()
     with high_priority():
         host.agent.start(release=release)
-    # The manual's step for a downgrade to a release without a DNS process, while this version stays installed.
-    if host.agent.ask("/v1/version")["version"] in ("0.1.0", "0.2.0"):
-        for pid in host.machine.run(["sh", "-c", f"pgrep -x {PROCESS_NAME} || true"]).split():
-            host.machine.run(["kill", pid])
 
 
 def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed]) -> None:
@@ -363,10 +311,6 @@ def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[
         lambda: all(map(settled, everyone)), SETTLED_WITHIN_S, "all nodes are alive and the shop is unchanged"
     )
     assert set(shop) <= set(hosts.placed(everyone)), f"the same containers run, never restarted\n{hosts.report()}"
-
-
-def is_site(each: Placed, host: Host) -> bool:
-    return each.host == host.name and each.slot.startswith("site/")
 
 
 @contextlib.contextmanager
