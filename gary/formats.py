@@ -15,4 +15,3 @@ FLOOR: Final = 8
 """The format that every node of a cluster reads. Documents and the state directory are raised to it when they load."""
 READS: Final = 8
 """The newest format that this version of Gary can read."""
-REPLICATION: Final = 5
