@@ -9,6 +9,7 @@ Give ``simulated`` to record the simulated clusters of the releases before 0.17.
 from __future__ import annotations
 
 import json
+import os
 import re
 import signal
 import subprocess
@@ -20,12 +21,13 @@ from pathlib import Path
 
 from gary import operations as ops
 from gary.cli.demo.engines import ProcessEngine
+from gary.config import KEY_SOCKET_NAME
 from gary.storage.sqlite import FILE_NAME
 from tests.engines.releases import COMMITS, check_out, installed
 from tests.gary.real_agents import RealAgent
 from tests.gary.state.diary import state_dir_with_diary
 from tests.gary.state.on_engines import state_dir_from_docker
-from tests.gary.state.recorded import HERE, UNRELEASED
+from tests.gary.state.recorded import CONTEXTS, CURRENT, HERE, UNRELEASED
 
 CHANGES_PER_EPOCH = 40
 """A low limit, so that a document is soon compacted into its second epoch."""
@@ -45,14 +47,19 @@ services:
     x-gary: {{runtime: process}}
     command: sh -c '{work}'
 """
+IDLE_APPLICATION = """
+name: shop
+services:
+  web: {x-gary: {runtime: process}, command: sleep 1000000, deploy: {replicas: 0}}
+"""
 WORKS, FAILS = "exec sleep 1000000", "exit 3"
 
 
 class Agent(RealAgent):
     """An agent that runs the release whose source is in ``tree``."""
 
-    def __init__(self, directory: Path, tree: Path) -> None:
-        super().__init__(directory)
+    def __init__(self, directory: Path, tree: Path, *flags: str) -> None:
+        super().__init__(directory, *flags)
         self._tree = tree
 
     def _command(self, *arguments: str) -> list[str]:
@@ -177,6 +184,38 @@ def record_clusters(release: str, target: Path) -> None:
             pack(state_dir, tree, target / "docker")
 
 
+def record_laptop(release: str, target: Path) -> None:
+    """Record a user's configuration directory, and the state directory of a node that has granted the user's key."""
+    with tempfile.TemporaryDirectory() as directory:
+        tree, home = Path(directory) / "tree", Path(directory) / "home"
+        tree.mkdir()
+        unpack(COMMITS[release], tree)
+        socket = Path(directory) / "node-1" / "state" / "agent.sock"
+        flags = "--socket-path", str(socket), "--key-socket-group", str(os.getegid())
+        agent = Agent(Path(directory) / "node-1", tree, *flags)
+
+        def on_laptop(*command: str, **variables: str) -> str:
+            environment = {"PYTHONPATH": str(tree), "HOME": str(home), **variables}
+            return subprocess.check_output([sys.executable, "-P", *command], env=environment, text=True).strip()
+
+        with agent:
+            file = agent.directory / "compose.yaml"
+            file.write_text(IDLE_APPLICATION)
+            agent.do("deploy", "--detach", str(file))
+            credential = on_laptop("-m", "gary", "key", "shop", GARY_SOCKET=str(socket.with_name(KEY_SOCKET_NAME)))
+            agent.do("grant", "shop", credential)
+            cluster = agent.client.call(ops.VERSION)["cluster"]
+        for name, hosts in CONTEXTS.items():
+            on_laptop("-m", "gary", "context", "create", name, *hosts)
+        on_laptop("-m", "gary", "context", "use", CURRENT)
+        # The CLI makes this call after its first login with ssh.
+        learn = f"save_contexts(load_contexts().with_cluster({CURRENT!r}, {cluster!r}))"
+        on_laptop("-c", f"from gary.cli.contexts import load_contexts, save_contexts; {learn}")
+        (target / "laptop").mkdir(exist_ok=True)
+        archive(home, target / "laptop" / "home")
+        archive(agent.state_dir, target / "laptop" / "node")
+
+
 def record_simulated_clusters() -> None:
     with tempfile.TemporaryDirectory() as tree:
         check_out(LAST_WITH_OLD_AGENTS, Path(tree))
@@ -196,6 +235,7 @@ def main(folder: str) -> None:
     else:
         record_diary(COMMITS[folder], target)
         record_clusters(folder, target)
+        record_laptop(folder, target)
 
 
 if __name__ == "__main__":

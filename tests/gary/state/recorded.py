@@ -15,6 +15,9 @@ UNRELEASED = {
     "format-5": "fb38926dc85b67ed45871145fa33839ad0f0b441",
 }
 """The commit that wrote each folder whose format was never the newest of a release."""
+CONTEXTS = {"staging": ["root@staging.invalid"], "production": ["ops@node-1.invalid:2222", "node-2.invalid"]}
+"""The hosts with which each laptop's contexts were created."""
+CURRENT = "production"
 
 
 def recorded_answers(archive: Path) -> Any:
