@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final
 
 from gossip import Lane, Peer, TransportConfig, recovery
-from gossip.connections import STALL_LIMIT_S
 from gossip.dialler import DIAL_TIMEOUT_S
 from gossip.framing import WINDOW
 from simulations.clock import Clock
@@ -21,11 +20,8 @@ RETRANSMIT_S: Final = 0.2
 """The delay before TCP retransmits a lost packet: Linux's minimum timeout (RFC 6298 with TCP_RTO_MIN)."""
 RETRANSMIT_S_MAX: Final = 120.0
 SYN_AGAIN_S: Final = 1.0
-RELEASES_WITHOUT_RECOVERY: Final = frozenset({"0.1.0", "0.2.0", "0.14.0", "0.15.0"})
-"""The releases whose transport waits for TCP instead of replacing a stalled connection."""
-
 _DIAGNOSIS_S: Final = 0.5
-"""How much later those releases report that a dial has timed out."""
+"""A dial sends no SYN in this last part of its timeout."""
 _QUEUE_FRAMES_MAX: Final = TransportConfig("", "").queue_frames_max
 
 Frames = list[tuple[Peer, bytes]]
@@ -35,7 +31,7 @@ class Backlog:
     """The frames from one agent to one address on one lane, from the first lost packet until they flow or are dropped.
 
     ``passes()`` tells whether a packet would arrive now. The backlog ends with one call: ``flow(frames, is_dialled)``,
-    or ``fail(frames)`` when the transport gives up. ``recovers``: the sender replaces stalled connections.
+    or ``fail(frames)`` when the transport gives up.
     """
 
     def __init__(
@@ -45,7 +41,6 @@ class Backlog:
         round_trip_s: float,
         *,
         is_connected: bool,
-        recovers: bool,
         passes: Callable[[], bool],
         flow: Callable[[Frames, bool], None],
         fail: Callable[[Frames], None],
@@ -54,13 +49,11 @@ class Backlog:
         self._lane = lane
         self._round_trip_s = round_trip_s
         self._is_connected = is_connected
-        self._recovers = recovers
         self._passes = passes
         self._flow = flow
         self._fail = fail
         self._in_flight: Frames = []
         self._queue: deque[tuple[Peer, bytes]] = deque(maxlen=_QUEUE_FRAMES_MAX)
-        self._full_since = math.inf
         self._timeouts = 0
         self._is_watched = False
         self._is_over = False
@@ -71,18 +64,12 @@ class Backlog:
 
     def add(self, peer: Peer, frame: bytes) -> None:
         """Take a frame that the agent sends."""
-        now = self._clock.now
-        if self._recovers and self._is_connected and not self._is_watched:
+        if self._is_connected and not self._is_watched:
             self._is_watched = self._lane is Lane.BULK or bool(self._in_flight)
             if self._is_watched:
                 self._clock.after(recovery.CHECK_S, self._check)
-        if not self._recovers and self._is_connected and now > self._full_since + STALL_LIMIT_S[self._lane]:
-            self._is_connected = False
-            self._in_flight.clear()
-            self._dial()
         if self._is_connected and len(self._in_flight) < WINDOW:
             self._in_flight.append((peer, frame))
-            self._full_since = now if len(self._in_flight) == WINDOW else math.inf
         else:
             self._queue.append((peer, frame))
 
@@ -108,7 +95,7 @@ class Backlog:
             self._clock.after(recovery.CHECK_S, self._check)
 
     def _dial(self) -> None:
-        fails_at = self._clock.now + DIAL_TIMEOUT_S + (0.0 if self._recovers else _DIAGNOSIS_S)
+        fails_at = self._clock.now + DIAL_TIMEOUT_S
         self._clock.after(0.0, self._send_syn, SYN_AGAIN_S, fails_at)
 
     def _send_syn(self, every_s: float, fails_at: float) -> None:
@@ -129,5 +116,4 @@ class Backlog:
 
     def _end(self, *, is_dialled: bool) -> None:
         self._is_over = True
-        resent = self._in_flight if self._recovers or not is_dialled else []
-        self._flow([*resent, *self._queue], is_dialled)
+        self._flow([*self._in_flight, *self._queue], is_dialled)

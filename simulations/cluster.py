@@ -38,7 +38,6 @@ from gary.storage.memory import MemoryStorage
 from gary.transfer.base import Content, Ticket
 from gossip import Roll, SwimConfig
 from simulations import certificate_issuer
-from simulations.backlog import RELEASES_WITHOUT_RECOVERY
 from simulations.clock import Clock
 from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
@@ -46,7 +45,7 @@ from simulations.host import AnyAgent, Host
 from simulations.lan import Lan
 from simulations.network import Endpoint, Link, Network
 from simulations.releases.agent import create_released_agent
-from simulations.releases.release import format_of
+from simulations.releases.release import release_of
 from simulations.timing import Timing
 from simulations.tunnels import Tunnels
 from simulations.visibility import ViewChecker
@@ -189,7 +188,6 @@ class Cluster:
                 lambda sender, lane, frame: self.driver.received(host, life, sender, lane, frame),
                 lambda peer, reason: self.driver.input(host, life, lambda a, now: a.unreachable(peer, reason, now)),
                 lambda node: self.driver.farewell(host, life, node),
-                recovers=host.release not in RELEASES_WITHOUT_RECOVERY,
             ),
             host.agent.standing.ledger.expulsions,
         )
@@ -273,7 +271,7 @@ class Cluster:
         seed, cluster, secret = (
             rng.randbytes(size) for size in (SEED_SIZE_BYTES, CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES)
         )
-        settled = min((format_of(host.release) for host in hosts), default=formats.READS)
+        settled = min((release_of(host.release).reads for host in hosts if host.release), default=formats.READS)
         for host in hosts:
             key = rng.randbytes(SEED_SIZE_BYTES)
             founded = certificate_issuer.answer(found(seed, node_id_of(KeyPair(key).public)), rng)

@@ -76,7 +76,6 @@ class Endpoint:
 
     ``credentials()`` returns the placeholder certificates that the node presents and trusts (see
     ``simulations.certificate_issuer``). ``farewell(node)`` returns its message to an expelled node that connects.
-    ``recovers``: its transport replaces stalled connections.
     """
 
     node: str
@@ -84,7 +83,6 @@ class Endpoint:
     received: Callable[[str, Lane, bytes], None]
     unreachable: Callable[[Peer, str], None]
     farewell: Farewell = lambda node: b""
-    recovers: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -369,7 +367,6 @@ class Network:
             lane,
             sum(path.link.delay_s),
             is_connected=path.is_connected and lane not in path.closed,
-            recovers=origin.recovers,
             passes=lambda: not self.blocks(source, to) and to not in self._silent,
             flow=flow,
             fail=fail,

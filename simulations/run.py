@@ -45,7 +45,6 @@ from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
 from simulations.operator_commands import CommandLog
-from simulations.releases.agent import FirstAgent
 from simulations.result import Check, Finding, Result
 from simulations.scenarios.deployment_specs import specs_of
 from simulations.scenarios.model import Scenario
@@ -364,7 +363,7 @@ class Run:
         return {
             (deployment.name, slot): None
             for host in hosts
-            if host.agent is not None and not isinstance(host.agent, FirstAgent)  # Gary 0.1 has no home nodes.
+            if host.agent is not None
             for deployment in host.agent.deployments.values()
             for slot, assignment in deployment.situation().items()
             if assignment.held and there.isdisjoint(assignment.places)

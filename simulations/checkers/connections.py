@@ -22,8 +22,6 @@ class _Connected:
     host: MemoryNetwork
     container: Container
     request: StartRequest
-    is_released: bool
-    """Whether the host runs an older Gary release, which may not serve all current DNS names."""
 
     @property
     def places(self) -> Mapping[str, Attachment]:
@@ -97,7 +95,7 @@ class Connections(Checker):
                 request = self._requests.get((host.name, container.name))
                 is_there = request is not None and request.attachments and container.state is ContainerState.RUNNING
                 if is_there and request is not None and host.private_network is not None:
-                    yield _Connected(host.private_network, container, request, bool(host.release))
+                    yield _Connected(host.private_network, container, request)
 
 
 def _shared_addresses(connected: Sequence[_Connected]) -> Iterator[str]:
@@ -117,10 +115,10 @@ def _reachability_violations(source: _Connected, same_app: Sequence[_Connected])
             yield f"{source.title} cannot reach {other.title} by its DNS name"
         if own and not any(map(source.reaches, source.resolves(other.service))):
             yield f"{source.title} cannot reach any container by the service name {other.service}"
-        if own and not source.is_released and not any(map(source.reaches, source.resolves(other.host_name))):
+        if own and not any(map(source.reaches, source.resolves(other.host_name))):
             yield f"{source.title} cannot reach any container by the hostname of {other.title}"
     addresses = {attachment.address for attachment in source.request.attachments}
-    if not source.is_released and addresses.isdisjoint(source.resolves(source.service)[:1]):
+    if addresses.isdisjoint(source.resolves(source.service)[:1]):
         yield f"{source.title} does not get its own address first when it resolves {source.service}"
     # A container always finds itself, so a broken virtual IP of a single-replica service needs its own check.
     network = source.host.network_of(source.request.attachments[0].address)

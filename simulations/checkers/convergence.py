@@ -19,8 +19,6 @@ from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
 
-_WITNESS_LEAVES_WITHIN_S = 35.0
-
 DeploymentStates = Mapping[DeploymentId, Mapping[str, State]]
 """Each deployment's state on each running, non-expelled host, keyed by deployment ID and host name."""
 
@@ -114,10 +112,6 @@ class Members(Checker):
     name = "members"
     about = "each deployment is stored on exactly as many nodes as it needs, and its document lists those nodes"
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._first_seen_s: dict[tuple[str, ...], float] = {}
-
     def judge(self, cluster: Cluster) -> Iterator[str]:
         hosts = active_hosts(cluster)
         live = {host.node: host.name for host in hosts}
@@ -137,18 +131,12 @@ class Members(Checker):
                 resilience = resilience if runners or has_releases else RESILIENCE_DEFAULT
             needed = max(len(live.keys() & runners), min(resilience, len(live)))
             stored_in = Counter(zones[name] for name in states)
-            must_spread = resilience > 1 and has_zones
-            is_tolerated = False
-            if must_spread and has_releases:  # Older agents ignore zones when they decide which witness leaves.
-                since_s = self._first_seen_s.setdefault((state.name, *states), cluster.clock.now)
-                is_final = cluster.clock.now - since_s > _WITNESS_LEAVES_WITHIN_S
-                is_tolerated = is_final and len(states) - 1 == needed == max(stored_in.values())
-            elif must_spread:
+            if resilience > 1 and has_zones:
                 running_in = [zones[live[node]] for node in runners if node in live]
                 needed += len(running_in) == needed and len(set(running_in)) == 1
                 if len(stored_in) == 1:
                     yield f"{state.name} is stored in only one zone"
-            if len(states) != needed and not is_tolerated:
+            if len(states) != needed:
                 yield f"{state.name} is stored on {len(states)} nodes ({', '.join(states)}), expected {needed}"
             stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
             if {live[node] for node in stated} != set(states):

@@ -107,12 +107,12 @@ class MaintenanceEnded(Checker):
 
 
 def drained_hosts(cluster: Cluster) -> list[Host]:
-    """Return the hosts in the cluster whose disk says that they are drained, and whose agent knows that record."""
+    """Return the hosts in the cluster whose disk says that they are drained."""
     return [host for host in active_hosts(cluster) if _is_drained(host)]
 
 
 def _is_drained(host: Host) -> bool:
-    return host.release not in ("0.1.0", "0.2.0") and bool(host.storage.record(Table.NODE, "drained"))
+    return bool(host.storage.record(Table.NODE, "drained"))
 
 
 def _must_drain(host: Host) -> bool:

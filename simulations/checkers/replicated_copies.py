@@ -183,9 +183,7 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
 
 
 def _depends_on_zone(record: Record, hosts: Sequence[Host]) -> bool:
-    """Whether a home of this version has yet to swap a holder or a voter for a host in another zone."""
-    if any(host.node == record.home and host.release for host in hosts):
-        return False
+    """Whether the home has yet to swap a holder or a voter for a host in another zone."""
     zones = {host.node: host.labels.get("zone", "") for host in hosts}
     could_hold = {zones[host.node] for host in hosts if not host.lacks_btrfs}
     if {zones[node] for node in record.holders} == {zones[record.home]} < could_hold:

@@ -36,7 +36,7 @@ from gary.core.path_search import NETWORK, Search, SearchShared, trail
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
-from gary.transfer.base import Blob, Content, Image, Interruption, Source, Ticket
+from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
 from simulations.content import surveys
 from simulations.content.backup_repositories import BackupRepositories
@@ -169,8 +169,7 @@ class TransferWorkers:
         try:
             self._clock.after(next(steps), self._advance, host, life, steps, on_done)
         except StopIteration as end:
-            cannot_resume = bool(host.release) and isinstance(end.value, Interruption)
-            on_done(IoFailure(end.value.reason) if cannot_resume else end.value)
+            on_done(end.value)
         except ContentFailed as error:
             on_done(IoFailure(str(error)))
 

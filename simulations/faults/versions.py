@@ -10,7 +10,7 @@ from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.faults.hosts import Upgrade
 from simulations.host import Host
 from simulations.releases.archive import releases
-from simulations.releases.release import format_of
+from simulations.releases.release import release_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class Downgrade:
         if any(order.operation == "finish" for order in world.given):
             return None
         release = releases()[-1]
-        able = [host for host in hosts if not host.release and host.storage.load().needed <= format_of(release)]
+        able = [host for host in hosts if not host.release and host.storage.load().needed <= release_of(release).reads]
         return Upgrade(release).inject(world, able)
 
 

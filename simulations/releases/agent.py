@@ -7,13 +7,11 @@ with the current code, regardless of how the release interprets them.
 from __future__ import annotations
 
 import random
-from collections.abc import Collection
 from dataclasses import fields, replace
 from functools import lru_cache
 from typing import Any
 
 from crdt import Replica
-from gary import formats
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot, refused
 from gary.core.deployments.documents.document import Document
@@ -21,7 +19,6 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.io.io_requests import DiskFacts, IoFailure
 from gary.core.node_profile import Profile, decode_profile
 from gary.core.trust import state as standing
 from gary.core.trust.keys import SEED_SIZE_BYTES
@@ -104,42 +101,6 @@ class ReleasedAgent(ReleaseProxy):
         return ClusterView(alive=self.alive, **{name: getattr(view, name) for name in named})
 
 
-class FirstAgent(ReleasedAgent):
-    """Wraps an agent of Gary 0.1, which lacks some input methods and has different signatures for others."""
-
-    def adopt(
-        self,
-        roll: Roll,
-        epochs: dict[NodeId, int],
-        profiles: dict[NodeId, Profile],
-        now: float,
-        older: frozenset[NodeId],
-    ) -> None:
-        known, read = _as_known_to(self.release, roll)
-        self.it.adopt(known, epochs, read, now)
-
-    def answered(self, number: int, answer: object, now: float) -> Any:
-        """Pass the result of an IO request to the matching input method; Gary 0.1 has one per request type."""
-        if isinstance(answer, IoFailure):  # Of its requests, only a join request can fail in a simulation.
-            return self.knocked(number, None, answer.reason, now)
-        if isinstance(answer, bytes):
-            return self.knocked(number, answer, "", now)
-        if isinstance(answer, DiskFacts):
-            return self.inspected(number, answer, now)
-        if isinstance(answer, list):
-            return self.dialled(number, answer, now)
-        return self.renewed(number, "", now) if answer is None else self.consulted(number, answer, "", now)
-
-    def pause(self, now: float) -> Any:
-        return []
-
-    def farewell(self, node: NodeId) -> Any:
-        return b""
-
-    def programs_seen(self, runtime: str, living: Collection[str], now: float) -> Any:
-        return []
-
-
 def create_released_agent(
     version: str,
     storage: Storage,
@@ -164,11 +125,10 @@ def create_released_agent(
         seed = rng.randbytes(SEED_SIZE_BYTES)
         founded = certificate_issuer.answer(release.to_present(release.own(standing.found)(seed, identity.node)), rng)
         writes += release.own(standing.founding_writes)(seed, release.to_released(founded), wall_s)
-    is_first = release.reads == formats.FIRST
     try:
         storage.write(release.to_present(writes))
     except StorageFailed as error:
-        if is_first or not identity.is_founded:
+        if not identity.is_founded:
             raise
         identity = release.own(refused)(identity, writes, error)
     durable = replace(storage.load(), set_aside=found.set_aside)
@@ -184,10 +144,9 @@ def create_released_agent(
         swim_config=release.to_released(swim_config),
         rng=rng,
         entropy=rng.randbytes,
-        **({} if is_first else {"agent_wait_s": agent_wait_s}),
+        agent_wait_s=agent_wait_s,
     )
-    key = identity.key.public
-    return FirstAgent(begun, release, key) if is_first else ReleasedAgent(begun, release, key)
+    return ReleasedAgent(begun, release, identity.key.public)
 
 
 @lru_cache(4)

@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Final
 
 PACKAGES: Final = ("crdt", "gary", "gossip")
-ROOTS: Final = ("gary.core.agent", "gary.agent")
-"""The modules that the simulator loads from a release, in their past and present locations. Their imports follow."""
+ROOTS: Final = ("gary.core.agent",)
+"""The modules that the simulator loads from a release. Their imports follow."""
 SUFFIX: Final = ".tar.xz"
 
 Sources = Mapping[str, str]

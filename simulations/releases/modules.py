@@ -1,7 +1,7 @@
 """Import the packages of a released Gary version alongside the current ones.
 
-They get their own namespace: ``gary.agent`` of 0.1.0 becomes ``released_0_1_0.gary.agent``. Its imports, including
-those inside functions, also resolve to 0.1.0. Third-party packages are shared.
+They get their own namespace: ``gary.spec`` of 0.17.0 becomes ``released_0_17_0.gary.spec``. Its imports, including
+those inside functions, also resolve to 0.17.0. Third-party packages are shared.
 """
 
 from __future__ import annotations

@@ -7,9 +7,6 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from gary import formats
-from gary.core.io.base import IoRequest
-from gary.core.io.io_requests import RequestIo
 from simulations.releases import names
 from simulations.releases.archive import PACKAGES
 from simulations.releases.modules import package_of
@@ -26,13 +23,13 @@ class Release:
 
     def __init__(self, version: str) -> None:
         self.version = version
-        self.reads = format_of(version)
         self._package = package_of(version)
-        self.to_present = _Effects(self._present, drops_unknown=False, see=lambda it: ReleaseProxy(it, self))
+        self.reads: int = self.module("gary.formats").READS
+        self.to_present = Translation(self._present, drops_unknown=False, see=lambda it: ReleaseProxy(it, self))
         self.to_released = Translation(self._released, drops_unknown=True)
 
     def module(self, name: str) -> Any:
-        """Import and return the release's version of a module, such as ``gary.agent``."""
+        """Import and return the release's version of a module, such as ``gary.spec``."""
         return import_module(f"{self._package}.{name}")
 
     def own(self, present: Any) -> Any:
@@ -53,21 +50,6 @@ class Release:
         return _class_in(self.module, *names.released(self.version, (module, kind.__qualname__)))
 
 
-class _Effects(Translation):
-    """Translates a release's effects, wrapping the per-request effect types of old releases in ``RequestIo``."""
-
-    def __call__(self, value: Any) -> Any:
-        if isinstance(value, list):
-            return [self._effect(item) for item in value]
-        return super().__call__(value)
-
-    def _effect(self, value: Any) -> Any:
-        if type(value).__name__ == "Consult":
-            return RequestIo(value.number, super().__call__(value.request))
-        translated = super().__call__(value)
-        return RequestIo(value.number, translated) if isinstance(translated, IoRequest) else translated
-
-
 class ReleaseProxy:
     """A proxy for an object of an older release. It translates attributes, method arguments and return values."""
 
@@ -84,11 +66,6 @@ class ReleaseProxy:
 
 release_of = cache(Release)
 """Return the ``Release`` for a version number, loading it only once."""
-
-
-def format_of(version: str) -> int:
-    """Return the latest data format that the release ``version`` reads. An empty version means the current code."""
-    return {"0.1.0": 1, "0.2.0": 2, "0.14.0": 6, "0.15.0": 7, "0.16.0": 8, "0.17.0": 8, "": formats.READS}[version]
 
 
 def _class_in(load: Callable[[str], Any], module: str, name: str) -> type | None:

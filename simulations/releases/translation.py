@@ -14,8 +14,6 @@ from typing import Any, Final
 
 Converter = Callable[[Any], Any]
 
-_RENAMED: Final = {"boot_epoch": ("epoch",), "epoch": ("boot_epoch",)}
-"""Fields that have different names in some versions."""
 _UNKNOWN: Final = object()
 """A marker for a value that has no equivalent in the other version."""
 
@@ -71,17 +69,12 @@ class Translation:
         known, own = _fields(other), _fields(kind)
         if known is None or own is None:
             return self._see
-        names = {_name_in(known, name): name for name in own if _name_in(known, name) in known}
-        return lambda value: other(**self._mapping({name: getattr(value, mine) for name, mine in names.items()}))
+        names = [name for name in own if name in known]
+        return lambda value: other(**self._mapping({name: getattr(value, name) for name in names}))
 
     def _mapping(self, value: dict[Any, Any]) -> dict[Any, Any]:
         pairs = ((self._convert(key), self._convert(content)) for key, content in value.items())
         return {key: content for key, content in pairs if key is not _UNKNOWN and content is not _UNKNOWN}
-
-
-def _name_in(known: tuple[str, ...], name: str) -> str:
-    """Return the name of the field ``name`` in another version, whose class has the fields ``known``."""
-    return next((other for other in _RENAMED.get(name, ()) if other in known and name not in known), name)
 
 
 def _fields(kind: Any) -> tuple[str, ...] | None:

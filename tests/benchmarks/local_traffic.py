@@ -16,9 +16,8 @@ from pathlib import Path
 
 from gary.network.base import Wanted
 from gary.network.testing import SHOP, container
-from simulations.releases.archive import releases
 from tests.benchmarks.networks import megabits, round_trip_us
-from tests.engines.releases import REPOSITORY, released
+from tests.engines.releases import COMMITS, PREVIOUS, REPOSITORY, released
 from tests.gary.network.published import NEAR, TO_NEAR, Site, run_container, site
 
 TARGETS = {"virtual IP": TO_NEAR, "container's address": NEAR}
@@ -38,7 +37,7 @@ def set_up(place: Site, installed: Path) -> tuple[Path, Path]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--against", choices=releases()[1:], default=releases()[-1], help="the release to compare with")
+    parser.add_argument("--against", choices=list(COMMITS)[1:], default=PREVIOUS, help="the release to compare with")
     parser.add_argument("--repeats", type=int, default=5)
     options = parser.parse_args()
     versions = {options.against: released(options.against).directory, "this version": REPOSITORY}

@@ -24,9 +24,7 @@ class Wire:
         hosts: int = 3,
         handshake_s: float = 0.005,
         rng: random.Random | None = None,
-        recovers: bool = True,
     ) -> None:
-        self._recovers = recovers
         self.clock = Clock()
         self.network = Network(self.clock, rng or random.Random(1), link, handshake_s=handshake_s)
         self.arrived: list[tuple[float, str, bytes]] = []
@@ -42,7 +40,6 @@ class Wire:
                 lambda: CREDENTIALS,
                 lambda sender, lane, frame: self.arrived.append((self.clock.now, name, frame)),
                 lambda peer, reason: self.refused.append(reason),
-                recovers=self._recovers,
             ),
         )
 
@@ -180,13 +177,11 @@ def test_a_cut_blocks_one_or_both_directions_until_it_heals(
     assert b"again" in {frame for _, _, frame in wire.arrived}
 
 
-@pytest.mark.parametrize(
-    ("recovers", "gap_s", "arrival_s"), [(False, 1.0, 1.55), (False, 8.0, 13.87), (True, 8.0, 8.305)]
-)
+@pytest.mark.parametrize(("gap_s", "arrival_s"), [(0.5, 0.67), (8.0, 8.305)])
 def test_after_a_gap_frames_wait_for_the_backoff_of_tcp_unless_the_connection_is_replaced(
-    recovers: bool, gap_s: float, arrival_s: float
+    gap_s: float, arrival_s: float
 ) -> None:
-    wire = Wire(recovers=recovers)
+    wire = Wire()
     wire.warm()
     wire.network.partition({"h0": 1})
     wire.send(b"in the gap", lane=Lane.BULK)

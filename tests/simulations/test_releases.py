@@ -22,7 +22,7 @@ from tests.simulations.support import app, runs, settled
 pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
-each_release = pytest.mark.parametrize("version", releases()[-1:])
+each_release = pytest.mark.parametrize("version", releases())
 
 # Archived sources
 

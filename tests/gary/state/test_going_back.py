@@ -19,7 +19,7 @@ STARTED = [PutRecord(Table.NODE, "epoch", b"2")]
 """The first write of an agent after it starts."""
 
 
-@pytest.fixture(params=releases()[-1:])
+@pytest.fixture(params=releases())
 def release(request: pytest.FixtureRequest) -> Release:
     return release_of(request.param)
 
