@@ -21,7 +21,7 @@ from simulations.releases.archive import releases
 from tests.archives import extract_all
 from tests.gary.state.recorded import HERE, recorded_answers
 from tests.gary.state.simulated import RECORDINGS, copy_to_disk, read, start_all, stopped, upgraded
-from tests.simulations.support import is_whole, soak
+from tests.simulations.support import first_of, is_whole, soak
 from tests.simulations.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
@@ -79,7 +79,7 @@ def test_a_cluster_whose_agents_are_upgraded_together_keeps_its_containers_and_d
     check_that_a_deploy_updates_every_container_on_its_data(cluster)
 
 
-@pytest.mark.parametrize("name", [name if name.startswith("0.1.0") else soak(name) for name in RECORDINGS])
+@pytest.mark.parametrize("name", first_of(*RECORDINGS))
 def test_a_cluster_is_upgraded_node_by_node_from_the_last_release_whose_upgrade_was_never_finished(name: str) -> None:
     cluster = stopped(name)
     running = cluster.started()
@@ -91,7 +91,7 @@ def test_a_cluster_is_upgraded_node_by_node_from_the_last_release_whose_upgrade_
     check_that_a_deploy_updates_every_container_on_its_data(cluster)
 
 
-@pytest.mark.parametrize("name", WITH_EVERY_FORMAT)
+@pytest.mark.parametrize("name", first_of(*WITH_EVERY_FORMAT))
 @pytest.mark.parametrize("service", ["db", "cache"], ids=["named volume", "anonymous volume"])
 def test_a_service_waits_for_the_host_on_which_a_release_has_put_its_data(name: str, service: str) -> None:
     cluster, slot = upgraded(name), f"{service}/1"
