@@ -33,7 +33,7 @@ _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
-    check_grant end_left_groups export_left_data report_left_data search_data share_losses
+    check_grant earlier_images end_left_groups export_left_data report_left_data search_data share_losses
 """
 PERMITTED = {
     "socket": f"""
@@ -61,7 +61,7 @@ PERMITTED = {
     """,
 }
 ROLES = [str(role) for role in Role]
-AFTER_0_17 = {"layer_files"}
+AFTER_0_17 = {"earlier_images", "layer_files"}
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
 )
