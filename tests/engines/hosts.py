@@ -336,7 +336,7 @@ class Cluster:
         self.eventually(lambda: all(map(self._is_ready, self.nodes)), CLEAR_TIMEOUT_S, "all nodes can run containers")
         members = {row["name"]: host for host in self.nodes for row in host.agent.ask("/v1/deployments")["deployments"]}
         for name, host in members.items():
-            _send(host, "DELETE", f"/v1/deployments/{name}", {})
+            _send(host, "DELETE", f"/v1/deployments/{name}")
 
         def is_empty(host: Host) -> bool:
             return not host.engine.containers("gary.slot", running=False)
@@ -512,9 +512,9 @@ class Cluster:
                     (directory / f"{host.name}.{name}.log").write_bytes(log.read_bytes())
 
 
-def _send(host: Host, method: str, target: str, body: Mapping[str, Any]) -> Any:
+def _send(host: Host, method: str, target: str, body: Mapping[str, Any] | None = None) -> Any:
     """Send a request to the agent's API, which is faster than starting the CLI. Raises ``AgentError``."""
-    status, answer = request(host.agent.socket, method, target, json.dumps(body).encode())
+    status, answer = request(host.agent.socket, method, target, json.dumps(body).encode() if body else b"")
     if status >= 400:
         raise AgentError(f"{target} at {host}: {status} {answer.decode(errors='replace')}")
     return json.loads(answer)
