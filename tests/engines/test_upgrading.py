@@ -13,7 +13,7 @@ import pytest
 
 from gary import __version__
 from gary.data.store_directory import INCOMING
-from tests.engines.agents import high_priority
+from tests.engines.agents import CommandResult, high_priority
 from tests.engines.applications import slots
 from tests.engines.clients import Client, Counting, asking, web_page
 from tests.engines.engines import IMAGE, image_archive
@@ -121,11 +121,10 @@ def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(
 
     with undisturbed(hosts, everyone, shop):
         restart(new, PRESENT)
-        hosts.eventually(lambda: WAY in new.agent.run("nodes").output, SETTLED_WITHIN_S, "the old nodes are refused")
+        hosts.eventually(lambda: WAY in said(new.agent.run("nodes")), SETTLED_WITHIN_S, "the old nodes are refused")
         doctor, scale = new.agent.run("doctor"), new.agent.run("scale", "shop", "worker=9")
         assert (doctor.exit_code != 0, scale.exit_code != 0) == (True, True)
-        for text in (doctor.output, scale.talk, new.agent.log.read_text(), old[0].agent.run("logs", "shop").talk):
-            assert f"runs Gary {version}, but Gary {__version__} {WAY}" in " ".join(text.split())
+        texts = said(doctor), said(scale), new.agent.log.read_text(), said(old[0].agent.run("logs", "shop", "--tail=1"))
         time.sleep(PAST_ALL_FAILOVERS_S)
         assert all(hosts.sees(host, everyone) for host in everyone)
         for host in old:
@@ -133,6 +132,7 @@ def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(
             hosts.eventually(lambda: hosts.sees(new, everyone), SETTLED_WITHIN_S, "all nodes are alive")
         eventually_settled(hosts, everyone, shop)
     check_that_it_works(hosts, everyone, is_replicated=version != FIRST)
+    assert [text for text in texts if f"runs Gary {version}, but Gary {__version__} {WAY}" not in text] == []
 
 
 def test_only_the_old_side_replaces_a_host_that_dies_between_the_versions(hosts: Cluster) -> None:
@@ -141,7 +141,7 @@ def test_only_the_old_side_replaces_a_host_that_dies_between_the_versions(hosts:
     lost, other = (host for host in everyone if host is not database)
     left = [database, other]
     restart(database, PRESENT)
-    hosts.eventually(lambda: WAY in database.agent.run("nodes").output, SETTLED_WITHIN_S, "the old nodes are refused")
+    hosts.eventually(lambda: WAY in said(database.agent.run("nodes")), SETTLED_WITHIN_S, "the old nodes are refused")
     expected = sorted(each.slot for each in hosts.placed())
     with watching([database]) as watch:
         lost.power_off()
@@ -159,10 +159,10 @@ def test_a_join_in_either_direction_says_which_node_is_too_old(hosts: Cluster) -
     for host, release in ((cluster_of_old, former), (new, PRESENT), (cluster_of_new, PRESENT), (old, former)):
         host.agent.start(release=release)
     joined = new.agent.run("join", "--token", cluster_of_old.agent.invite())
-    assert (joined.exit_code != 0, WAY in " ".join(joined.talk.split())) == (True, True), joined.talk
+    assert (joined.exit_code != 0, WAY in said(joined)) == (True, True), joined.talk
     old.agent.gary("join", "--token", cluster_of_new.agent.invite())  # Its request does not show its version.
     refusal = f"{old.name} runs Gary {LAST_REFUSED}"
-    hosts.eventually(lambda: refusal in cluster_of_new.agent.run("doctor").output, SETTLED_WITHIN_S, "it is refused")
+    hosts.eventually(lambda: refusal in said(cluster_of_new.agent.run("doctor")), SETTLED_WITHIN_S, "it is refused")
 
 
 def test_an_older_cluster_goes_through_the_previous_release_and_no_request_fails(hosts: Cluster) -> None:
@@ -180,11 +180,11 @@ def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(h
     is_replicated = version != FIRST
     everyone, shop = run_shop(hosts, released(version), is_replicated=is_replicated)
     (database,) = databases(everyone)
-    assert ask_redis(database, "INCRBY count 7") == ":7"
     # A service that fails over stops with its agent.
     running = [each for each in shop if not (is_replicated and each.slot == "database/1")]
 
     with undisturbed(hosts, everyone, running):
+        assert ask_redis(database, "SET last write") == "+OK"
         in_parallel(lambda host: host.agent.stop(stays_down=is_replicated), everyone)
         early, *late = sorted(everyone, key=lambda host: host is database.host)
         early.agent.start()
@@ -192,7 +192,9 @@ def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(h
         in_parallel(lambda host: host.agent.start(), late)
         hosts.eventually_each_once(SHOP_SLOTS, REPLICATED_WITHIN_S, "the database runs")
         eventually_settled(hosts, everyone, hosts.placed())
-    hosts.eventually(lambda: int(count_in(databases(everyone)[0]) or 0) >= 7, SETTLED_WITHIN_S, "no loss")
+    (database,) = databases(everyone)
+    hosts.eventually(lambda: ask_redis(database, "GET last") == "write", SETTLED_WITHIN_S, "the last write is there")
+    ask_redis(database, "INCR count")  # The failover must keep that.
     check_that_it_works(hosts, everyone, is_replicated=is_replicated)
 
 
@@ -201,6 +203,10 @@ def check_that_it_works(hosts: Cluster, everyone: Sequence[Host], *, is_replicat
     deploy_blog(hosts, everyone, everyone[0], "after the upgrade")
     if is_replicated:
         fail_over_without_loss(hosts, everyone)
+
+
+def said(result: CommandResult) -> str:
+    return " ".join(f"{result.output} {result.talk}".split())
 
 
 def versions(host: Host) -> set[str]:
