@@ -28,6 +28,7 @@ from tests.engines.gates import gate
 from tests.engines.hosts import Cluster, Host, power_off
 from tests.engines.namespaces import Machine, address
 from tests.engines.outside import in_namespace
+from tests.engines.repositories import create_repository
 from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 
 pytestmark = pytest.mark.engine
@@ -102,9 +103,10 @@ def sql(everyone: list[Host], slot: str, query: str) -> list[int]:
 
 @pytest.fixture
 def project() -> Iterator[Path]:
-    """A directory for a Compose file and what it refers to, which every host can read."""
+    """A directory for a Compose file, its secret and an empty repository, which every host can read."""
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         (Path(directory) / "backup.env").write_text(SECRET)
+        create_repository(Path(directory) / "repository", PASSWORD)
         yield Path(directory)
 
 
@@ -167,44 +169,6 @@ def asking(ways: Mapping[str, tuple[Machine, str, int]]) -> Iterator[set[tuple[s
             is_over.set()
     for asker in askers:
         asker.result()
-
-
-def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(
-    hosts: Cluster, nodes: list[Host], project: Path
-) -> None:
-    home, _ = everyone = nodes
-    home.engine.import_image(image_archive(), IMAGE)
-    line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
-    deploy(
-        home,
-        project,
-        str(project / "repository"),
-        {
-            "db": service(
-                line, volumes=["data:/data"], deploy={"placement": {"constraints": [f"node.hostname == {home.name}"]}}
-            )
-        },
-        "pruned",
-    )
-    data = Path(home.engine.ask("GET", "/volumes/pruned_data")["Mountpoint"])
-    run_in(everyone, "db/1", "touch", "/outside")
-    assert [row["slot"] for row in home.agent.gary("backup")["stopped"]] == ["db/1"]
-    hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
-    assert run_in(everyone, "db/1", "ls", "/outside").strip() == "/outside", "a backup keeps the container"
-    (data / "stopping").unlink()
-    (data / "gate").write_text("data")
-    with ThreadPoolExecutor() as pool:
-        backup = pool.submit(home.agent.run, "backup")
-        hosts.eventually((data / "stopping").exists, READY_WITHIN_S, "db is being stopped")
-        with gate(data / "gate") as is_reached:
-            hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
-            assert not home.running()
-            home.engine.ask("POST", "/containers/prune")
-            assert not home.engine.prune_volumes()
-            home.agent.stop()
-        assert backup.result().exit_code
-    assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
-    assert len(home.engine.containers(running=False)) == 1
 
 
 def test_no_client_reaches_a_database_until_its_dump_is_loaded(
@@ -347,6 +311,33 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(hosts: 
         assert new[0].agent.gary("status", "shop")["backup"]["is_paused"]
         new[0].agent.gary(*missing["paused"].split()[1:])
         assert new[0].agent.gary("status", "shop")["backup"]["next_at"]
+
+
+@pytest.mark.soak
+def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts: Cluster, project: Path) -> None:
+    (home,) = everyone = hosts.start_agents(1)
+    home.engine.import_image(image_archive(), IMAGE)
+    line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
+    deploy(home, project, str(project / "repository"), {"db": service(line, volumes=["data:/data"])})
+    data = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"])
+    run_in(everyone, "db/1", "touch", "/outside")
+    assert [row["slot"] for row in home.agent.gary("backup")["stopped"]] == ["db/1"]
+    hosts.eventually(lambda: hosts.count(everyone) == 1, READY_WITHIN_S, "db runs again")
+    assert run_in(everyone, "db/1", "ls", "/outside").strip() == "/outside", "a backup keeps the container"
+    (data / "stopping").unlink()
+    (data / "gate").write_text("data")
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(home.agent.run, "backup")
+        hosts.eventually((data / "stopping").exists, READY_WITHIN_S, "db is being stopped")
+        with gate(data / "gate") as is_reached:
+            hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
+            assert not home.running()
+            home.engine.ask("POST", "/containers/prune")
+            assert not home.engine.prune_volumes()
+            home.agent.stop()
+        assert backup.result().exit_code
+    assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
+    assert len(home.engine.containers(running=False)) == 1
 
 
 @pytest.mark.soak

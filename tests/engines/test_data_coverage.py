@@ -51,12 +51,14 @@ def application(own: Path, disk: Path) -> dict[str, Any]:
     }
 
 
-def test_a_database_on_the_volume_of_its_image_waits_for_its_host_and_a_cache_does_not(hosts, nodes):
+def test_an_image_volume_waits_for_its_host_a_cache_does_not_and_a_copy_is_promoted(hosts, nodes):
+    require_btrfs()
     with hosts.own_directories() as project:
         other, _, home = nodes
         home.docker("build", "--tag", "db:latest", "-", stdin=f"FROM {IMAGE}\nVOLUME /anonymous")
         db, cache = service(image="db:latest"), service(volumes=["/anonymous"]) | {"x-gary": {"partition": "heal"}}
-        path = write(home, project, compose_file("forum", db=db, cache=cache))
+        ledger = service(volumes=["data:/named"]) | {"x-gary": {"replicate": True}}
+        path = write(home, project, compose_file("forum", db=db, cache=cache, ledger=ledger))
         compose(home, path, "up", "--detach")
         home.agent.gary("deploy", path, "--take-over")
 
@@ -64,8 +66,15 @@ def test_a_database_on_the_volume_of_its_image_waits_for_its_host_and_a_cache_do
             states = {row["slot"]: row["state"] for row in other.agent.ask("/v1/deployments/forum")["slots"]}
             return (states["db/1"], states["cache/1"]) == ("held", "healthy")
 
+        def is_copied():
+            (group,) = home.agent.ask("/v1/deployments/forum")["replication"]
+            return [copy["age_s"] is not None for copy in group["copies"]] == [True, True]
+
+        hosts.eventually(is_copied, WITHIN_S, "the other hosts have a copy")
         home.power_off()
         hosts.eventually(is_only_db_held, WITHIN_S, "db is held, and the cache runs elsewhere")
+        other.agent.gary("promote", "forum/ledger", "--to", other.name, "--force")
+        hosts.eventually(lambda: len(starts(other, "ledger/1", "/named")) >= 2, WITHIN_S, "the copy has the data")
         home.boot()
         hosts.eventually(lambda: "db/1" in hosts.running()[home.name], WITHIN_S, "db runs at home")
         hosts.eventually(lambda: len(starts(home, "db/1", "/anonymous")) == 3, WITHIN_S, "db has its data")

@@ -42,14 +42,14 @@ SHOWN = [*["saved"] * 6, "77", "200000"]
 OUTSIDE_NAME = "mail.example"
 
 
-def backed_up(host: Host, project: Path, name: str = "shop", start: str = START) -> Host:
+def backed_up(host: Host, project: Path, start: str = START) -> Host:
     """Deploy a database with one order, back it up, and add another order."""
     host.engine.import_image(image_archive("sqlite3"), IMAGE)
     db = service(start, init=True, volumes=["data:/data"], healthcheck=check(*SQLITE, "select * from orders"))
     db["x-gary"] = {"backup": {"dump": [*SQLITE, ".dump --data-only"], "load": SQLITE}}
-    deploy(host, project, f"{project}/repository", {"db": db}, name)
+    deploy(host, project, f"{project}/repository", {"db": db})
     run_in([host], "db/1", *SQLITE, "insert into orders values (1)")
-    host.agent.gary("backup", name)
+    host.agent.gary("backup", "shop")
     run_in([host], "db/1", *SQLITE, "insert into orders values (2)")
     return host
 
@@ -101,13 +101,6 @@ def assert_drill_passes(host: Host, *options: str) -> None:
     assert traces(host) == before
 
 
-def test_a_drill_compares_a_backup_with_the_live_data_and_leaves_nothing(nodes: list[Host], project: Path) -> None:
-    host = backed_up(nodes[0], project, "orders")
-    before, done = traces(host), host.agent.run("drill", "orders", "--backup", *COUNT)
-    assert (done.exit_code, traces(host)) == (0, before), done.talk + done.output
-    assert ["1", "2"] in map(str.split, done.output.splitlines())
-
-
 def test_a_drill_reaches_neither_the_original_nor_any_host(hosts: Cluster, nodes: list[Host], project: Path) -> None:
     (host,), other = nodes, hosts.hosts[1]
     for each in (host, other):
@@ -144,6 +137,14 @@ def test_a_drill_reaches_neither_the_original_nor_any_host(hosts: Cluster, nodes
 def test_a_drill_gets_each_kind_of_mount_from_a_snapshot(nodes: list[Host], project: Path) -> None:
     with each_kind_of_mount(nodes, project) as (host,):
         assert_drill_passes(host)
+
+
+@pytest.mark.soak
+def test_a_drill_compares_a_backup_with_the_live_data_and_leaves_nothing(hosts: Cluster, project: Path) -> None:
+    host = backed_up(*hosts.start_agents(1), project)
+    before, done = traces(host), host.agent.run("drill", "shop", "--backup", *COUNT)
+    assert (done.exit_code, traces(host)) == (0, before), done.talk + done.output
+    assert ["1", "2"] in map(str.split, done.output.splitlines())
 
 
 @pytest.mark.soak

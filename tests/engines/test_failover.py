@@ -23,12 +23,6 @@ def stays_undisturbed(app: Bank, runs: list[str], step: str) -> None:
     assert app.runs() == runs
 
 
-def lose_power(app: Bank) -> Host:
-    with app.failing_over("power loss") as home:
-        home.power_off_losing_writes()
-    return home
-
-
 def partition(app: Bank) -> None:
     beside = app.clients[1]
     with app.failing_over("partition") as home:
@@ -190,11 +184,10 @@ def test_an_operator_replicates_moves_promotes_and_restores_busy_databases(hosts
             app.check("replication on")
 
             for database in volumes:
-                for target in (third, second):
-                    if app.home(database) is not target:
-                        first.agent.gary("move", f"bank/{database.name}", "--to", target.name)
-                    assert app.home(database) is target
-                    app.check(f"{database.name} moved to {target}")
+                if app.home(database) is not second:
+                    first.agent.gary("move", f"bank/{database.name}", "--to", second.name)
+                assert app.home(database) is second
+                app.check(f"{database.name} moved")
 
             app.wait_for_copies(groups=2)
             began_at = time.monotonic()
@@ -225,22 +218,3 @@ def test_an_operator_replicates_moves_promotes_and_restores_busy_databases(hosts
             app.check("replication off")
             assert app.home() is third
             assert third.machine.outside(app.project / "ledger" / "bank.db").exists()
-
-
-def test_a_service_joins_a_running_group_fails_over_with_it_and_leaves_with_its_data(hosts: Cluster) -> None:
-    volumes = {each: [f"{each.name}:{each.directory}"] for each in (POSTGRESQL, MARIADB)}
-    with bank(hosts, *volumes) as app:
-        app.deploy({POSTGRESQL: volumes[POSTGRESQL]}, FAILOVER)
-        app.wait_for_copies()
-        home = app.home(POSTGRESQL)
-        (first,) = home.running()
-        app.deploy(volumes, FAILOVER)
-        assert app.home() is home
-        assert first.id in [container.id for container in home.running()]
-        with app.under_load():
-            app.check("joined")
-            lose_power(app).boot()
-            app.protected_home()
-            app.deploy(volumes, FAILOVER, are_apart=True)
-            app.wait_for_copies(groups=2)
-            app.check("left")

@@ -125,6 +125,7 @@ def test_the_failure_of_a_rollback_names_the_restore_that_brings_the_service_bac
 
 
 @pytest.mark.usefixtures("restored_images")
+@pytest.mark.soak
 def test_turning_replication_on_and_off_loses_nothing_while_the_host_is_pruned(hosts: Cluster) -> None:
     require_btrfs()
     (host,) = hosts.start_agents(1)

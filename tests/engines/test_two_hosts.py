@@ -26,7 +26,7 @@ def app(shared_hosts: Cluster) -> Iterator[Bank]:
         voter.agent.start(arguments=["--vote-only", "--docker-host", f"unix://{voter.agent.directory}/no-engine.sock"])
         joined = voter.agent.run("join", "--token-file", "-", stdin=made.servers[0].agent.invite())
         assert joined.exit_code == 0, joined.talk
-        volumes = {POSTGRESQL: ["postgresql:/data"], SQLITE: ["sqlite:/data", "common:/common", "/tmp:/shared"]}
+        volumes = {each: [f"{each.name}:/data", "common:/common", "/tmp:/shared"] for each in made.databases}
         made.deploy(volumes, {**FAILOVER, "replicate": {"every": "2s", "max_data_loss": "15s", "size": "4g"}})
         with made.under_load():
             made.check("start")

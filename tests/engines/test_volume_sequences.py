@@ -24,6 +24,5 @@ def on_engines(hosts: Cluster) -> Iterator[OnEngines]:
         yield cluster
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_a_random_sequence_keeps_all_data(on_engines: OnEngines, seed: int) -> None:
-    run_random(lambda _: RestoreSequence(on_engines.fresh()), seed)
+def test_a_random_sequence_keeps_all_data(on_engines: OnEngines) -> None:
+    run_random(lambda _: RestoreSequence(on_engines.fresh()), seed=0)

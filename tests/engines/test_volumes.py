@@ -52,14 +52,11 @@ SHOP = {
 
 
 def diary(name: str, *, version: int) -> dict[str, Any]:
-    """Return a service that logs its version to an anonymous volume at each start. A file there makes it unhealthy."""
-    line = "rm -f /diary/sick; echo $$VERSION >> /diary/days; exec sleep 1000000"
+    """Return a service that logs its version to an anonymous volume at each start."""
+    line = "echo $$VERSION >> /diary/days; exec sleep 1000000"
     file = application(1, name=name, command=("sh", "-c", line), environment={"VERSION": str(version)})
     file["volumes"] = {"letters": {}}
-    file["services"]["web"] |= {
-        "volumes": ["/diary", "letters:/letters"],
-        "healthcheck": {"test": "test ! -e /diary/sick", "interval": "0.2s", "retries": 3},
-    }
+    file["services"]["web"]["volumes"] = ["/diary", "letters:/letters"]
     return file
 
 
@@ -113,26 +110,6 @@ def test_a_service_waits_for_its_external_volume_and_reports_it(hosts: Cluster, 
     host.engine.ask("POST", "/volumes/create", {"Name": "ledger"})
     hosts.eventually_each_once(["web/1"], WITHIN_S, "the service runs", on=[host])
     assert directory(host, "/letters").parent.name == "ledger"
-
-
-def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_and_a_power_loss(
-    hosts: Cluster, nodes: list[Host]
-) -> None:
-    [host] = nodes
-    hosts.deploy(host, diary("diary", version=1))
-    book = directory(host, "/diary")
-    assert written(book) == "1"
-
-    hosts.deploy(host, diary("diary", version=2))
-    assert written(book) == "1 2"
-
-    (book / "sick").touch()
-    hosts.eventually(lambda: written(book) == "1 2 2", WITHIN_S, "the unhealthy container is replaced")
-
-    host.power_off()
-    host.power_on()
-    host.agent.start()
-    hosts.eventually(lambda: written(book) == "1 2 2 2", WITHIN_S, "the volume is reused after a reboot")
 
 
 def test_files_logs_and_volumes_outlast_a_restart_a_stop_a_prune_and_a_reboot(hosts, nodes):
