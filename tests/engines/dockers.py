@@ -1,6 +1,6 @@
 """The Docker versions that test hosts can run.
 
-Tests use the current one unless they name another. ``GARY_TEST_DOCKER`` changes that default, for benchmarks and guests.
+Tests use the current one unless they name another. ``GARY_TEST_DOCKER`` changes that default.
 """
 
 from __future__ import annotations

@@ -6,11 +6,14 @@ import json
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
-from tests.engines.engines import Engine, digest_of, image_archive, request, tar_of
+from tests.engines.applications import application
+from tests.engines.engines import IMAGE, Engine, digest_of, image_archive, request, tar_of
 from tests.engines.hosts import Host
 
 MB = 10**6
+NAME = "travelling:1"
 
 
 @dataclass(frozen=True)
@@ -55,3 +58,20 @@ def _top_of(engine: Engine, id: str) -> str:
     """Return the diff ID of an image's last layer, or an empty string if the image was just removed."""
     _, answer = request(engine.socket, "GET", f"/images/{id}/json")
     return json.loads(answer).get("RootFS", {}).get("Layers", [""])[-1]
+
+
+def spread(replicas: int, image: str = NAME, *constraints: str, resilience: int = 3, name: str = "shop") -> dict:
+    file = application(replicas, name=name, image=image, per_node_max=1, constraints=constraints)
+    return file | {"x-gary": {"resilience": resilience}}
+
+
+def built(file: dict, context: Path, word: str) -> dict:
+    (context / "word").write_text(word)
+    (context / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY word /word\n")
+    del file["services"]["web"]["image"]
+    file["services"]["web"]["build"] = str(context)
+    return file
+
+
+def stored(host: Host) -> list[Path]:
+    return [path for path in (host.agent.directory / "content").glob("*/**/*") if path.is_file()]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import re
 from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv4Network
@@ -37,27 +36,10 @@ def answering(line: str) -> tuple[str, ...]:
     return "nc", "-ll", "-p", str(PORT), "-e", "sh", "-c", line
 
 
-def asking(name: str) -> tuple[str, ...]:
-    """Return the command of a client that polls such a server with a 2 s timeout, and logs each time and response."""
-    ask = (
-        f"read -r now rest </proc/uptime; echo $$now $$(timeout 2 nc -w 1 {name} {PORT} </dev/null 2>&1); usleep 20000"
-    )
-    return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
-
-
 def asking_patiently(target: str) -> tuple[str, ...]:
     """Return the command of a client that logs one line per request, with a timeout long enough for slow responses."""
     ask = f"echo $$(nc -w {PATIENCE_S} {target} </dev/null 2>&1); usleep 10000"
     return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
-
-
-@dataclass(frozen=True, slots=True)
-class Answers:
-    """A summary of the log of an ``asking`` client: successes, failures and the longest gap between successes."""
-
-    good: int
-    failed: int
-    outage_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,17 +67,6 @@ class Inside:
         output = self.run("sh", "-c", f"nslookup -type=a {name}.gary.internal 2>&1 || true")
         return set(re.findall(r"^Address: ([0-9.]+)$", output, re.MULTILINE))
 
-    def answers(self, expected: str, since: int = 0) -> Answers:
-        """Summarize the log of an ``asking`` client, skipping the first ``since`` responses."""
-        lines = self._logged_responses()[since:]
-        good = [float(line.split()[0]) for line in lines if expected in line]
-        pauses = [later - earlier for earlier, later in itertools.pairwise(good)]
-        return Answers(len(good), len(lines) - len(good), max(pauses, default=0.0))
-
-    def asked_so_far(self) -> int:
-        """Return the number of responses that the client has logged."""
-        return len(self._logged_responses())
-
     @property
     def address(self) -> str:
         """The container's IP address, as reported by its engine."""
@@ -113,9 +84,6 @@ class Inside:
         """The path of the container's network namespace."""
         return self.host.engine.proc / str(self._inspected()["State"]["Pid"]) / "ns/net"
 
-    def _logged_responses(self) -> list[str]:
-        return self.run("sh", "-c", "touch /tmp/answers; cat /tmp/answers").splitlines()
-
     def _inspected(self) -> Any:
         found = [container for container in self.host.running(self.deployment) if container.slot == self.slot]
         if len(found) != 1:
@@ -127,6 +95,12 @@ def reaches(hosts: Cluster, asker: Inside, name: str, answer: str) -> None:
     """Wait until the server at ``name`` (a DNS name or an address) returns ``answer``."""
     why = f"{asker.slot} receives {answer!r} from {name}"
     hosts.eventually(lambda: asker.asked(name) == answer, DEPLOY_TIMEOUT_S, why)
+
+
+def response_to(host: Host, target: str, port: int, uid: int = 0) -> str:
+    """Connect from the host itself to a server, and return the response or an empty string."""
+    line = f"timeout 2 setpriv --reuid={uid} busybox nc {target} {port} </dev/null || true"
+    return host.machine.run(["sh", "-c", line]).strip()
 
 
 def key_pair(host: Host) -> tuple[str, str]:

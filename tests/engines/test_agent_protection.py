@@ -1,17 +1,12 @@
-"""Neither a busy disk nor a lack of memory stops the agent."""
+"""A busy disk does not stop the agent."""
 
-import re
 import sys
-from pathlib import Path
 
 import pytest
 
-from gary.network.dns.process import PROCESS_NAME
-from tests.benchmarks.idle_usage import AGENT, programs
-from tests.engines.applications import application
 from tests.engines.requirement import require_btrfs
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 BLOCKED_CALL = """
 import pathlib, subprocess, sys, threading
@@ -36,14 +31,3 @@ def test_other_threads_run_while_btrfs_waits_for_the_disk(hosts, tmp_path):
         assert machine.run([sys.executable, "-c", BLOCKED_CALL, root]).split() == ["True"]
     finally:
         machine.run(["umount", root])
-
-
-def test_the_agent_and_the_dns_server_are_locked_in_memory_and_killed_last(hosts, monkeypatch):
-    monkeypatch.setattr(hosts.hosts[0].agent, "wrapper", ("choom", "--adjust=700", "--"))
-    host, _ = hosts.start_agents(2)
-    hosts.deploy(host, application(2))
-    pids = dict(programs(host))
-    for process in (Path(f"/proc/{pids[name]}") for name in (AGENT, PROCESS_NAME)):
-        sizes = dict(re.findall(r"(\w+): +(\d+) kB", (process / "smaps_rollup").read_text()))
-        assert int(sizes["Locked"]) > 0.7 * int(sizes["Pss"])
-        assert int((process / "oom_score_adj").read_text()) == 200

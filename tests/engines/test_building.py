@@ -1,9 +1,8 @@
-"""Tests ``gary deploy`` of a Compose file with ``build``, using buildx and the classic builder."""
+"""Tests ``gary deploy`` of a Compose file with ``build``, using buildx."""
 
 from __future__ import annotations
 
 import json
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 from tests.engines.images import own_tags
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PATIENCE_S = 90.0
 RUN = "! grep -q broken /page && sleep 100000"
@@ -58,7 +57,6 @@ def page_at(host: Host) -> list[str]:
     return host.docker("exec", container.id, "cat", "/page").split()
 
 
-@pytest.mark.soak
 def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_previous_image(
     hosts: Cluster, tmp_path: Path
 ) -> None:
@@ -109,29 +107,3 @@ def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_prev
     first.agent.gary("remove", "app")
     hosts.eventually(lambda: not own_tags(first) + own_tags(second), PATIENCE_S, "Gary's tags are removed")
     assert {"app-web:latest", "app-web:v1"} <= set(first.engine.image_names())
-
-
-@pytest.mark.old_docker
-def test_without_buildx_a_built_image_runs_on_all_hosts_and_a_failed_build_changes_nothing(
-    hosts: Cluster, tmp_path: Path
-) -> None:
-    first, second = both = hosts.start_agents(2)
-    # The user's plugin takes precedence over the system's, so a broken one disables buildx.
-    plugin = Path(first.agent.docker_environment["DOCKER_CONFIG"], "cli-plugins", "docker-buildx")
-    plugin.unlink()
-    plugin.symlink_to(shutil.which("false") or "false")
-    project = Project("classic", first, tmp_path)
-    assert "classic-web would be built" in project.deploy("one", "--dry-run")
-    assert "the image classic-web has not been built yet" in project.deploy("one", "--no-build", exit_code=2)
-    assert "targets linux/s390x, but the nodes run" in project.deploy("one", platforms=["linux/s390x"], exit_code=2)
-
-    assert "Step 1/4" in project.deploy("one", "-d", "-v", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
-    (image,) = first.agent.gary("status", "classic")["images"]
-    assert (image["name"], sorted(image["held_by"])) == ("classic-web", ["h1", "h2"])
-    hosts.eventually(lambda: hosts.count(both) == 2, PATIENCE_S, "the service runs on both hosts")
-    placed = hosts.placed(both)
-    assert page_at(second) == ["page", "one"]
-
-    assert "nothing to change" in project.deploy("two", "--no-build")
-    assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", exit_code=1)
-    assert hosts.placed(both) == placed

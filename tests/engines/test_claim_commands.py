@@ -188,13 +188,18 @@ def deploy_shop(hosts: Cluster, bind: Bind, directory: Path) -> list[Host]:
     return three
 
 
+def test_the_deploy_waits_until_the_record_names_a_serving_host(hosts: Cluster, bind: Bind, tmp_path: Path) -> None:
+    three = deploy_shop(hosts, bind, tmp_path)
+    assert bind.serving_host(three)
+    settle(hosts, three, "shop", bind.secret)
+
+
+@pytest.mark.soak
 def test_the_record_names_a_serving_host_after_the_loss_of_the_holder_and_of_the_host_that_built_the_image(
     hosts: Cluster, bind: Bind, tmp_path: Path
 ) -> None:
     three = deploy_shop(hosts, bind, tmp_path)
-    first = bind.serving_host(three)
-    assert first, "the deploy waits for the record"
-
+    first = winner(hosts, three, bind.serving_host)
     power_off(list({three[0], first}))
     live = [host for host in three if host.is_on]
     hosts.eventually(lambda: bind.serving_host(live), PATIENCE_S, "the record names a live host")

@@ -29,6 +29,7 @@ from tests.engines.outside import (
     udp_server,
 )
 from tests.engines.parity import CONNECTING, TIMEOUT_S, Compose, Container, Gary, Orchestrator
+from tests.engines.requirement import docker_compose, newest_compose
 
 DIFFERENCES = Path(__file__).parents[2] / "docs" / "differences.md"
 OUTSIDE, FAULTY_DNS, SOUND_DNS = address(4), f"{NETWORK}.201", f"{NETWORK}.202"
@@ -297,7 +298,11 @@ def outside_world(hosts: Sequence[Host], outside: Host) -> Iterator[list[str]]:
 
 @pytest.mark.engine
 @pytest.mark.soak
-def test_services_reach_each_other_as_under_docker_compose(hosts: Cluster) -> None:
+@pytest.mark.parametrize("program", [docker_compose, pytest.param(newest_compose, marks=pytest.mark.platform)])
+def test_services_reach_each_other_as_under_docker_compose(
+    hosts: Cluster, program: Callable[[], str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("GARY_TEST_COMPOSE", program())
     near, far = hosts.start_agents(2)
     single, outside = hosts.hosts[2:4]
     both = compose, gary = Compose(single), Gary(hosts, [near, far])

@@ -15,7 +15,7 @@ from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import Inside, anywhere, service
 from tests.engines.requirement import require_btrfs
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PLANTED = "planted-value"
 CONTAINERD = "/run/docker/exec/containerd/containerd.sock"
@@ -64,7 +64,6 @@ def test_an_application_from_another_node_reads_nothing_of_others_on_a_host_that
     assert PLANTED not in Inside(strict, "plain/1").run("sh", "-c", everything)
 
 
-@pytest.mark.soak
 def test_a_relative_mount_fails_over_and_is_restored_on_hosts_that_decline_all(hosts: Cluster, tmp_path: Path) -> None:
     require_btrfs()
     with ExitStack() as stack:

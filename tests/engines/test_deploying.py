@@ -1,214 +1,242 @@
-"""Tests that applications are deployed and removed, and that non-members learn nothing about them."""
+"""A journey through deploys: dependencies, hooks, secrets, updates, jobs, and containers that fail."""
 
 from __future__ import annotations
 
-import functools
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+import itertools
+import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
+from typing import Any
 
 import pytest
 
-from gary.storage.sqlite import FILE_NAME
-from tests.engines.applications import application, slots
-from tests.engines.canaries import canary, copied, files, found, memory, tapped, words_of
-from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host
-from tests.engines.planted import EXTERNAL, PLACES, piped, plant, read_inside
+from gary.spec.external import VALUE_BYTES_MAX
+from tests.engines.agents import GaryCommandError
+from tests.engines.applications import SLEEP, application
+from tests.engines.dockers import INSTALLED, also_on
+from tests.engines.hosts import Cluster, Host
+from tests.engines.namespaces import address
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, asking_patiently, service
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, also_on(INSTALLED)]
 
-DEPLOY_TIMEOUT_S = 30.0
-
-
-@contextmanager
-def image_named(hosts: Cluster, name: str) -> Iterator[str]:
-    """Tag the test image as ``name`` on every engine."""
-    tag = f"{name}:1"
-    for host in hosts.hosts:
-        host.engine.tag_image(tag)
-    try:
-        yield tag
-    finally:
-        for host in hosts.hosts:
-            if host.is_on and host.engine.answers():
-                host.engine.remove_everything()
-                host.engine.remove_tag(tag)
+NODES = 2
+SERVE = "trap 'exit 0' TERM; echo working; sleep 1000000 & wait"
+LISTEN = "import socket, time; held = socket.create_server(('', 8090)); print(flush=True); time.sleep(600)"
 
 
-def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
-    """Wait until a deployment has converged with no pending invitations, and return its members' names."""
-
-    def settled() -> set[str]:
-        status = host.agent.ask(f"/v1/deployments/{name}")
-        if status["state"] != "whole" or any(member["role"] == "invited" for member in status["members"]):
-            return set()
-        return {member["name"] for member in status["members"]}
-
-    return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"the deployment has converged on {host}")
+def script(host: Host, line: str, **keys: Any) -> dict[str, Any]:
+    """Return a service on ``host`` that runs a shell script, and is stopped with SIGTERM."""
+    return service(host, "sh", "-c", line) | {"stop_signal": "SIGTERM", **keys}
 
 
-def test_01_twenty_replicas_run_on_five_hosts_and_a_sixth_stores_none_of_their_data(hosts: Cluster) -> None:
-    words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
-    workers, outsider = hosts.start_agents(5, labels=lambda host: ["role=worker"]), hosts.hosts[5]
-    everyone = [*workers, outsider]
-    # Until an application uses a secret, any three nodes store it.
-    piped(workers[0], words["external"], "secret", "set", EXTERNAL)
-    outsider.agent.start(arguments=["--label", "role=spare"])
-    assert outsider.agent.run("join", "--token-file", "-", stdin=workers[0].agent.invite()).exit_code == 0
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), 20, "all nodes see each other")
-    with (
-        image_named(hosts, words["image"]) as image,
-        tapped(outsider.machine.network) as wire,
-        tapped(workers[1].machine.network) as control,
-        hosts.own_directories() as project,
-    ):
-        file = application(
-            20,
-            name=words["name"],
-            image=image,
-            command=("sh", "-c", f": {words['command']}; exec sleep 1000000"),
-            environment={"SECRET": words["value"]},
-            labels={"secret": words["label"]},
-            constraints=("node.labels.role == worker",),
-        )
-        plant(file, workers[0].machine.outside(project), words)
-        deployed = workers[0].agent.gary("deploy", str(project / "compose.yaml"))
-
-        assert hosts.each_once(slots(20), workers), hosts.report()
-        assert {len(running) for running in hosts.running(workers).values()} == {4}, hosts.report()
-        assert hosts.count([outsider]) == 0
-
-        # Positive control: the search finds the canaries on a member.
-        assert found(words, read_inside(workers[1])) == sorted(PLACES)
-        assert set(found(words, memory(workers[1].agent.pid))) >= words.keys() - {"large", "file", "tree"}
-        assert found(words, files(workers[1].agent.directory)) != []
-        # Traffic is encrypted with TLS, so even a member's link shows no canary.
-        assert control.received()
-        assert found(words, control.received()) == []
-
-        assert found(words, memory(outsider.agent.pid)) == []
-        assert found(words, files(outsider.agent.directory)) == []
-        assert found(words, words_of(outsider.agent)) == []
-        assert found(words, wire.received()) == []
-
-        status = outsider.agent.gary("status", words["name"])
-        assert status["id"] == deployed["id"]
-        assert status["state"] == "whole"
-        assert sum(slot["state"] == "healthy" for slot in status["slots"]) == 20
-        assert {slot["node_name"] for slot in status["slots"]} == {host.name for host in workers}
-
-        # The non-member relayed the response, but could not read it.
-        assert found(words, memory(outsider.agent.pid)) == []
-        assert found(words, files(outsider.agent.directory)) == []
-        assert found(words, words_of(outsider.agent)) == []
-        assert found(words, wire.received()) == []
+def state_of(host: Host, slot: str) -> dict[str, Any]:
+    (container,) = host.engine.containers(f"gary.slot={slot}", running=False)
+    return host.engine.ask("GET", f"/containers/{container.id}/json")["State"]
 
 
-@pytest.mark.soak
-def test_05_non_members_take_over_and_know_nothing_before_they_join(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(6)
-    words = {where: canary(where) for where in ("name", "image", "value")}
-    with image_named(hosts, words["image"]) as image:
-        file = application(5, name=words["name"], image=image, environment={"SECRET": words["value"]}, per_node_max=2)
-        hosts.deploy(everyone[0], file)
-        assert hosts.each_once(slots(5)), hosts.report()
-        left = list(everyone)
-        ever_members: set[str] = {everyone[0].name}
-        newcomers: set[str] = set()
-        while len(left) > 2:
-            runners = [host for host in left if host.running()]
-            ever_members |= settled_members(hosts, runners[0], words["name"])
-            assert {host.name for host in runners} <= ever_members
-            for outsider in (host for host in left if host.name not in ever_members):
-                assert found(words, memory(outsider.agent.pid)) == [], outsider
-                assert found(words, files(outsider.agent.directory)) == [], outsider
-            victim = runners[0]
-            left.remove(victim)
-            victim.power_off()
-            # two hosts may run four of the five
-            wanted = min(5, 2 * len(left))
-            hosts.eventually(
-                functools.partial(are_running, hosts, left, wanted),
-                TAKE_OVER_TIMEOUT_S,
-                f"{wanted} replicas run on {left} after {victim} was lost",
-            )
-            newcomers |= {host.name for host in left if host.running()} - ever_members
-        assert newcomers, "no non-member ever took over"
-
-        def refused() -> bool:
-            """Whether one slot is missing and the status has the reasons why nodes declined it."""
-            status = left[0].agent.ask(f"/v1/deployments/{words['name']}")
-            return [bool(slot["declined"]) for slot in status["missing"]] == [True] and status["state"] == "degraded"
-
-        hosts.eventually(refused, TAKE_OVER_TIMEOUT_S, "one slot of five is missing, and the status says why")
+def test_a_migration_waits_for_its_database_and_finishes_before_the_application_starts(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second = nodes
+    check = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "0.5s", "retries": 100}
+    migrate = script(second, f"until nc -w 2 db {PORT} </dev/null | grep here; do sleep 0.2; done; sleep 1")
+    services = {
+        "db": service(first, "sh", "-c", 'sleep 2; exec "$$@"', "sh", *answering("echo here")) | {"healthcheck": check},
+        "migrate": migrate | {"depends_on": {"db": {"condition": "service_healthy"}}},
+        "web": service(first, *SLEEP) | {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}},
+    }
+    hosts.deploy(first, {"name": "migrated", "services": services})
+    db, migration, web = state_of(first, "db/1"), state_of(second, "migrate/1"), state_of(first, "web/1")
+    assert (migration["Status"], migration["ExitCode"], web["Status"]) == ("exited", 0, "running")
+    began = [datetime.fromisoformat(state["StartedAt"]) for state in (db, migration)]
+    assert began[1] - began[0] > timedelta(seconds=1.5)
+    assert migration["FinishedAt"] < web["StartedAt"]
 
 
-def are_running(hosts: Cluster, left: list[Host], wanted: int) -> bool:
-    """Whether ``wanted`` replicas run, with at most two on any host."""
-    counts = [len(running) for running in hosts.running(left).values()]
-    return sum(counts) == wanted and max(counts) <= 2
+def test_pre_start_hooks_prepare_the_volume_in_order_while_their_service_is_stopped(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    host, _ = nodes
+
+    def shop(second_hook: str) -> dict:
+        hooks = [{"command": ["sh", "-c", each]} for each in ("echo $$WORD >> /data/log", second_hook)]
+        run = "trap 'sleep 1; echo stopped >> /data/log; exit' TERM; echo web >> /data/log; sleep 1000 & wait"
+        web = script(host, run, user="70", network_mode="none")
+        web |= {"environment": {"WORD": "first"}, "volumes": ["data:/data"], "pre_start": hooks}
+        return {"name": "hooked", "services": {"web": web}, "volumes": {"data": {}}}
+
+    hosts.deploy(host, shop("echo second >> /data/log; chown 70 /data/log"))
+    hosts.deploy(host, shop("echo changed >> /data/log"))
+    (running,) = host.running()
+    lines = host.docker("exec", running.id, "cat", "/data/log").split()
+    assert lines == ["first", "second", "web", "stopped", "changed", "web"]
 
 
-def test_09_a_removal_leaves_only_volumes_even_on_a_host_that_was_unreachable(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(5, volumes=("data:/data",), per_node_max=1))
-    assert hosts.each_once(slots(5)), hosts.report()
-    volumes = {host.name: host.engine.volumes() for host in everyone}
-    assert all(len(names) == 1 for names in volumes.values()), volumes
-    cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
-    cut_off.cut()
-    hosts.eventually(lambda: hosts.sees(everyone[0], present), TAKE_OVER_TIMEOUT_S, f"{cut_off} is reported dead")
+def test_a_worker_s_last_write_reaches_its_database_when_the_application_is_stopped(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second = nodes
+    last_write = f"sleep 1; echo saved | nc -w 2 db {PORT}; exit"
+    worker = script(second, f"trap '{last_write}' TERM; sleep 1000 & wait")
+    services = {
+        "db": service(first, *answering("head -n 1 >> /data/rows")) | {"volumes": ["data:/data"]},
+        "worker": worker | {"depends_on": ["db"]},
+    }
+    hosts.deploy(first, {"name": "queue", "services": services, "volumes": {"data": {}}})
+    first.agent.gary("stop", "queue")
+    assert hosts.count([first, second]) == 0
+    assert first.agent.run("run", "queue/db", "cat", "/data/rows").output.split() == ["saved"]
 
-    present[1].agent.gary("remove", "shop")
 
-    hosts.eventually(lambda: hosts.count(present) == 0, TAKE_OVER_TIMEOUT_S, "no container is left")
-    assert hosts.count([cut_off]) == 1, "a disconnected host must not stop its containers"
-    for host in present:
-        assert host.agent.run("status", "shop", "--json").exit_code == 4
-        assert host.agent.gary("ps")["deployments"] == []
-    cut_off.restore()
-    hosts.eventually(lambda: hosts.count() == 0, 2 * TAKE_OVER_TIMEOUT_S, f"{cut_off} removes its containers, too")
+def test_no_request_by_name_or_ingress_is_lost_during_an_update_or_a_rollback(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second = nodes
+    clients = Inside(first, "caller/1"), Inside(second, "visitor/1")
+
+    def deploy(*command: str, retries: int = 300) -> None:
+        web: dict[str, Any] = service(second, *command)
+        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+        web["healthcheck"] = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "0.5s", "retries": retries}
+        web["deploy"]["update_config"] = {"order": "start-first", "failure_action": "rollback"}
+        caller = service(first, *asking_patiently(f"web {PORT}"))
+        visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
+        hosts.deploy(first, {"name": "updated", "services": {"web": web, "caller": caller, "visitor": visitor}})
+
+    def responses(client: Inside) -> list[str]:
+        return client.run("cat", "/tmp/answers").splitlines()
+
+    deploy(*answering("echo one"))
     hosts.eventually(
-        lambda: all(host.agent.gary("ps")["deployments"] == [] for host in everyone), 10, "no node lists the deployment"
+        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
     )
-    assert {host.name: host.engine.volumes() for host in everyone} == volumes
-    assert all(host.engine.containers(running=False) == [] for host in everyone)
+    before = [len(responses(client)) - 1 for client in clients]
+    deploy(*answering("echo two"))
+    with pytest.raises(GaryCommandError, match="web rolled back: web/1: the health check failed"):
+        deploy(*SLEEP, retries=1)
+
+    assert sorted(container.slot for container in second.running()) == ["visitor/1", "web/1"]
+    for client, since in zip(clients, before, strict=True):
+        answers = [(answer, len(list(run))) for answer, run in itertools.groupby(responses(client)[since:])]
+        print(f"{client.slot}: {answers}")
+        assert [answer for answer, _ in answers] == ["one", "two"]
 
 
-def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: Cluster) -> None:
-    begin_s = time.time()
-    everyone = hosts.start_agents(5)
-    registry = f"{canary('registry')}.invalid"
-    hosts.deploy(everyone[0], application(1, name="exits", command=("sh", "-c", "echo broken; exit 7")), "--detach")
-    hosts.deploy(everyone[0], application(1, name="no-image", image=f"{registry}/nothing:1"), "--detach")
+def test_a_deploy_that_rolls_back_shows_the_logs_of_the_removed_container(hosts: Cluster, nodes: list[Host]) -> None:
+    first, second = nodes
 
-    def tried_on() -> tuple[int, int]:
-        """Count the engines that created a container, and those on which a pull failed."""
-        created = sum(host.engine.has_created("gary.deployment", begin_s) for host in everyone)
-        return created, sum(registry in host.engine.log.read_text() for host in everyone)
+    def file(line: str) -> dict[str, Any]:
+        web = script(second, line, network_mode="host")
+        web["deploy"] |= {"update_config": {"failure_action": "rollback"}, "restart_policy": {"delay": "100ms"}}
+        return {"name": "crashing", "services": {"web": web}}
 
-    def reasons_are_shown() -> bool:
-        return all(
-            expected in " ".join(slot["reason"] for slot in everyone[0].agent.ask(f"/v1/deployments/{name}")["slots"])
-            for name, expected in (("exits", "7"), ("no-image", registry))
+    hosts.deploy(first, file(SERVE))
+    failed = first.agent.run("deploy", str(hosts.write(file(r"seq 500; printf 'no \033[2Jwater\n'; exit 3"))))
+    assert failed.exit_code == 1
+    assert "  | 500\n  | no \\x1b[2Jwater\n" in failed.talk, failed.talk
+
+    second.agent.stop()
+    second.agent.start()
+    logs = ("logs", "crashing/web/1", "--previous")
+    hosts.eventually(lambda: first.agent.run(*logs).exit_code == 0, DEPLOY_TIMEOUT_S, "the output is kept")
+    lines = first.agent.gary_lines(*logs)
+    assert [each["line"] for each in lines] == [*map(str, range(402, 501)), "no \x1b[2Jwater"]
+    assert {(each["slot"], each["generation"], each["node_name"]) for each in lines} == {("web/1", 2, second.name)}
+
+
+def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostname(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    host, _ = nodes
+    initialize = "[ -e /data/t1 ] || { touch /data/t1; until [ -e /go ]; do sleep 0.2; done; sleep 3; touch /data/t2; }"
+    line = f"hostname >> /data/names; {initialize}; touch /up; {SERVE}"
+    check = {"test": "test -e /up && ping -c 1 $$(hostname)", "interval": "500ms", "retries": 2}
+    db = script(host, line, healthcheck=check, volumes=["data:/data"])
+    file = hosts.write({"name": "slow", "services": {"db": db}, "volumes": {"data": None}})
+    with ThreadPoolExecutor() as pool:
+        deploying = pool.submit(host.agent.run, "deploy", str(file))
+        hosts.eventually(
+            lambda: "not healthy yet" in host.agent.run("status", "slow").output, DEPLOY_TIMEOUT_S, "checks fail"
         )
+        host.docker("exec", host.running()[0].id, "touch", "/go")
+    deployed = deploying.result()
+    assert deployed.exit_code == 0, deployed.talk
+    assert "running, not healthy yet" in deployed.talk
 
-    hosts.eventually(reasons_are_shown, TAKE_OVER_TIMEOUT_S, "the status shows why the slots fail")
-    hosts.eventually(lambda: tried_on() == (2, 2), 60, "a second node tries each, too")
-    # Repeating the same failure does not change the document, however often the container is restarted.
-    hosts.eventually_constant(
-        lambda: [document_changes(host) for host in everyone], 12, 60, "the documents stop changing"
+    restarted = host.agent.run("restart", "slow/db", "--recreate")
+    assert restarted.exit_code == 0, restarted.talk
+    found = host.agent.run("exec", "slow/db", "--", "sh", "-c", "cat /data/names; ls /data").output
+    assert found.split() == ["slow-db-1", "slow-db-1", "names", "t1", "t2"]
+
+    (container,) = host.running()
+    host.docker("stop", container.id)
+    hosts.eventually(
+        lambda: "db/1 stopped on h1" in host.agent.run("status", "slow").output, DEPLOY_TIMEOUT_S, "it is shown"
     )
-    assert tried_on() == (2, 2), hosts.report()
-    assert reasons_are_shown()
+    assert not host.running()
+    host.agent.gary("start", "slow/db")
+    assert [each.id for each in host.running()] == [container.id]
 
 
-def document_changes(host: Host) -> tuple[int, int]:
-    """Return the count and total bytes of the changes and snapshots on the node's disk."""
-    with copied(host.agent.directory / FILE_NAME) as disk:
-        tables = ("change", "snapshot")
-        rows = [
-            disk.execute(f"SELECT count(*), coalesce(sum(length(content)), 0) FROM {table}").fetchone()
-            for table in tables
-        ]
-    return sum(count for count, _ in rows), sum(size for _, size in rows)
+def test_a_job_is_stopped_at_its_timeout_and_its_output_is_kept(hosts: Cluster, nodes: list[Host]) -> None:
+    host, _ = nodes
+    job = script(host, SERVE, network_mode="none") | {"x-gary": {"timeout": "2s"}}
+    job["deploy"]["mode"] = "replicated-job"
+    failed = host.agent.run("deploy", "-f", str(hosts.write({"name": "once", "services": {"job": job}})))
+    assert (failed.exit_code, "timed out after 2 s" in failed.talk) == (1, True), failed.talk
+    hosts.eventually(lambda: not host.running(), DEPLOY_TIMEOUT_S, "the job is stopped")
+    assert host.agent.run("logs", "once/job", "--previous").output == "job/1 | working\n"
+
+
+def test_an_ingress_port_is_reported_until_another_program_has_closed_it(hosts: Cluster, nodes: list[Host]) -> None:
+    host, _ = nodes
+    web = script(host, SERVE, ports=[{"target": 80, "published": 8090, "mode": "ingress"}])
+    with (path := host.agent.directory / "listener.log").open("wb") as log:
+        listener = host.machine.spawn([sys.executable, "-c", LISTEN], log)
+    try:
+        hosts.eventually(path.read_text, DEPLOY_TIMEOUT_S, "the other program has the port")
+        hosts.deploy(host, {"name": "late", "services": {"web": web}}, "--detach")
+        sample = b'gary_node_problems{cause="port_closed",host="h1"} 1.0'
+        hosts.eventually(lambda: sample in host.agent.read("/metrics"), DEPLOY_TIMEOUT_S, "the port is reported")
+        assert "h1: another program or application also uses port 8090/tcp" in host.agent.run("ps").output
+    finally:
+        listener.send(signal.SIGKILL)
+        listener.wait(10.0)
+    hosts.eventually(lambda: host.agent.ask("/v1/deployments/late")["state"] == "whole", DEPLOY_TIMEOUT_S, "it is open")
+
+
+def test_the_containers_of_two_applications_follow_an_external_secret(hosts: Cluster, nodes: list[Host]) -> None:
+    first, second = nodes
+    shop, blog = application(2), application(1, name="blog")
+    for file, kind in ((shop, "secrets"), (blog, "configs")):
+        file[kind] = {"key": {"external": True, "name": "API.key"}}
+        file["services"]["web"][kind] = [{"source": "key", "target": "/run/secrets/key"}]
+
+    def put(value: str) -> str:
+        return first.agent.run("secret", "set", "API.key", stdin=value).output
+
+    def all_have(value: str) -> bool:
+        running = [(host, each.id) for host in (first, second) for each in host.running()]
+        return [host.docker("exec", id, "cat", "/run/secrets/key") for host, id in running] == [value] * 3
+
+    assert "gary secret set API.key < FILE" in first.agent.run("deploy", str(hosts.write(shop))).talk
+    assert "created secret API.key" in put("hunter2")
+    hosts.deploy(first, shop)
+    hosts.deploy(first, blog)
+    assert all_have("hunter2")
+    assert "already has this value" in put("hunter2")
+    assert "in use by 2 applications" in first.agent.run("secret", "rm", "API.key").talk
+
+    before, largest = {each.id for each in hosts.placed()}, "x" * VALUE_BYTES_MAX
+    assert "updated secret API.key" in put(largest)
+
+    def are_replaced() -> bool:
+        present = {each.id for each in hosts.placed()}
+        return len(present) == 3 and not present & before
+
+    hosts.eventually(are_replaced, DEPLOY_TIMEOUT_S, "all containers are replaced")
+    assert all_have(largest)
+    (listed,) = first.agent.gary("secret", "ls")["secrets"]
+    assert sorted(user["name"] for user in listed["users"]) == ["blog", "shop"]

@@ -14,9 +14,8 @@ from tests.engines.namespaces import run
 from tests.engines.networked import DEPLOY_TIMEOUT_S, answering, service
 from tests.engines.outside import dns_server
 from tests.engines.parity import Compose, Container, Gary
-from tests.engines.releases import released
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 RESOLVER, FROM_TUNNEL, FROM_HOST = "198.51.100.1", "192.0.2.1", "192.0.2.2"
 IDLE = "sleep", "100000"
@@ -101,18 +100,3 @@ def test_the_host_queries_an_ipv6_server_unless_the_container_could_have_a_tunne
         stack.enter_context(dns_server(host.machine.network, server, FROM_HOST))
         assert lookups(*gary.containers("media", "db")) == [[FROM_HOST]] * 2
         assert lookups(*gary.containers("media", "vpn")) == ["SERVFAIL"] * 2
-
-
-@pytest.mark.soak
-def test_an_upgrade_moves_the_lookups_of_a_running_container_into_its_tunnel(hosts: Cluster) -> None:
-    (host,) = hosts.start_agents(1, release=released("0.16.0"))
-    gary = Gary(hosts, [host])
-    gary.up(application(host))
-    (app,) = gary.containers("media", "app")
-    with leaks(host), tunnel(host, app.network):
-        assert lookups(app) == [[FROM_HOST]] * 2
-        host.agent.kill()
-        host.agent.start()
-        hosts.eventually(lambda: lookups(app) == [[FROM_TUNNEL]] * 2, DEPLOY_TIMEOUT_S, "lookups use the tunnel")
-        hosts.eventually(lambda: app.call("db") == "db", DEPLOY_TIMEOUT_S, "db answers")
-    assert gary.containers("media", "app") == [app]

@@ -7,7 +7,7 @@ import pytest
 from tests.engines.agents import PORT
 from tests.engines.hosts import Cluster
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PATIENCE_S = 90.0
 RULE = ("INPUT", "-p", "tcp", "--dport", str(PORT + 2), "-j", "DROP")

@@ -1,4 +1,4 @@
-"""``gary exec``, ``gary cp`` and ``gary port-forward`` on real engines. All tests share one cluster.
+"""A journey through ``gary exec``, ``gary cp`` and ``gary port-forward``.
 
 ``web`` runs on h2, and h1 is the other member. Unless a test says otherwise, the user works on h3, which is no member.
 """
@@ -12,18 +12,18 @@ import random
 import re
 import signal
 import socket
-from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
 from tests.engines.applications import application
+from tests.engines.dockers import INSTALLED, Docker, also_on
 from tests.engines.hosts import Cluster, Host
 from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until, recording
 from tests.interrupts import interrupt
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, also_on(INSTALLED)]
 
 BINARY = random.Random(1).randbytes(5 * 2**20)
 
@@ -45,19 +45,14 @@ class Shop:
 
 
 @pytest.fixture(scope="module")
-def shop(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    if engines.is_used:
-        engines.reset()
-    engines.is_used = True
-    member, runner, outsider = engines.start_agents(3, arguments=["--decline", "privileged"])
+def shop(shared_hosts: Cluster, docker: Docker, tmp_path_factory: pytest.TempPathFactory) -> Shop:
+    member, runner, outsider = shared_hosts.start_agents(3, docker=docker, arguments=["--decline", "privileged"])
     key_file = tmp_path_factory.mktemp("operator") / "key"
     file = application(1, constraints=("node.hostname == h2",))
     file["services"]["web"] |= {"network_mode": "none", "init": False}
-    User(member, key_file).output("deploy", engines.write({**file, "x-gary": {"resilience": 2}}))
+    User(member, key_file).output("deploy", shared_hosts.write({**file, "x-gary": {"resilience": 2}}))
     assert not outsider.agent.ask("/v1/deployments")["deployments"]
-    yield Shop(engines, member, runner, User(outsider, key_file))
-    engines.reset()
-    engines.is_used = False
+    return Shop(shared_hosts, member, runner, User(outsider, key_file))
 
 
 def test_pipes_are_binary_safe_and_separate_and_the_exit_code_is_the_commands(shop: Shop) -> None:

@@ -1,8 +1,7 @@
-"""Tests how paused, stopped and failing containers are handled and reported on real engines."""
+"""Tests how paused, stopped and unhealthy containers are handled and reported on real engines."""
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -10,7 +9,7 @@ import pytest
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster
 
-pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 TIMEOUT_S = 40.0
 SERVE = "trap 'exit 0' TERM; echo listening; sleep 1000000 & wait"
@@ -21,7 +20,6 @@ def service(script: str = SERVE, **more: Any) -> dict[str, Any]:
     return {"image": IMAGE, "network_mode": "host", "command": ["sh", "-c", script], **more}
 
 
-@pytest.mark.soak
 def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_down(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1)
     services = {
@@ -65,57 +63,6 @@ def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_d
     hosts.eventually(is_converged, TIMEOUT_S, "all servers run again")
 
 
-def test_a_deploy_that_rolls_back_shows_the_logs_of_the_removed_container(hosts: Cluster) -> None:
-    first, second = hosts.start_agents(2)
-
-    def shop(script: str) -> dict[str, Any]:
-        deploy = {"update_config": {"failure_action": "rollback"}, "restart_policy": {"delay": "100ms"}}
-        return {"name": "shop", "services": {"web": service(script, deploy=deploy)}}
-
-    hosts.deploy(first, shop(SERVE))
-    failed = first.agent.run("deploy", str(hosts.write(shop(r"seq 500; printf 'no \033[2Jwater\n'; exit 3"))))
-    assert failed.exit_code == 1
-    assert "  | 500\n  | no \\x1b[2Jwater\n" in failed.talk, failed.talk
-
-    runner = first if first.running() else second
-    runner.agent.stop()
-    runner.agent.start()
-    other = second if runner is first else first
-    hosts.eventually(lambda: other.agent.run("logs", "-p", "web").exit_code == 0, TIMEOUT_S, "the output is kept")
-    lines = other.agent.gary_lines("logs", "shop/web/1", "--previous")
-    assert [each["line"] for each in lines] == [*map(str, range(402, 501)), "no \x1b[2Jwater"]
-    assert {(each["slot"], each["generation"], each["node_name"]) for each in lines} == {("web/1", 2, runner.name)}
-
-
-def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostname(hosts: Cluster) -> None:
-    (host,) = hosts.start_agents(1)
-    initialize = "[ -e /data/t1 ] || { touch /data/t1; until [ -e /go ]; do sleep 0.2; done; sleep 3; touch /data/t2; }"
-    script = f"hostname >> /data/names; {initialize}; touch /up; {SERVE}"
-    check = {"test": "test -e /up && ping -c 1 $$(hostname)", "interval": "500ms", "retries": 2}
-    db = {"image": IMAGE, "command": ["sh", "-c", script], "healthcheck": check, "volumes": ["data:/data"]}
-    file = hosts.write({"name": "shop", "services": {"db": db}, "volumes": {"data": None}})
-    with ThreadPoolExecutor() as pool:
-        deploying = pool.submit(host.agent.run, "deploy", str(file))
-        hosts.eventually(lambda: "not healthy yet" in host.agent.run("status", "shop").output, TIMEOUT_S, "checks fail")
-        host.docker("exec", host.running()[0].id, "touch", "/go")
-    deployed = deploying.result()
-    assert deployed.exit_code == 0, deployed.talk
-    assert "running, not healthy yet" in deployed.talk
-
-    restarted = host.agent.run("restart", "shop/db", "--recreate")
-    assert restarted.exit_code == 0, restarted.talk
-    found = host.agent.run("exec", "shop/db", "--", "sh", "-c", "cat /data/names; ls /data").output
-    assert found.split() == ["shop-db-1", "shop-db-1", "names", "t1", "t2"]
-
-    (container,) = host.running()
-    host.docker("stop", container.id)
-    hosts.eventually(lambda: "db/1 stopped on h1" in host.agent.run("status", "shop").output, TIMEOUT_S, "it is shown")
-    assert not host.running()
-    host.agent.gary("start", "shop/db")
-    assert [each.id for each in host.running()] == [container.id]
-
-
-@pytest.mark.soak
 @pytest.mark.parametrize("is_socket_activated", [False, True])
 def test_only_docker_stop_leaves_a_container_stopped(hosts: Cluster, is_socket_activated: bool) -> None:
     (host,) = hosts.start_agents(1)

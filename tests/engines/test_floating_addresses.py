@@ -1,4 +1,4 @@
-"""Floating addresses on a LAN of real hosts, judged by a machine that knows only the address."""
+"""A journey of a floating address on a LAN of real hosts, judged by a machine that knows only the address."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ from tests.engines.namespaces import GATEWAY, Machine, address
 pytestmark = pytest.mark.engine
 
 PATIENCE_S = 60.0
+SITE_CLIENT_NUMBER = CLIENT_NUMBER + 1
+Site = tuple[Cluster, Visitor]
 
 
 @pytest.fixture
@@ -52,34 +54,46 @@ def is_whole(hosts: Cluster, host: Host) -> None:
     hosts.eventually(lambda: host.agent.ask("/v1/deployments/shop")["state"] == "whole", PATIENCE_S, "shop is whole")
 
 
-def test_the_address_survives_host_losses_down_to_one_host_and_is_not_taken_back(
-    hosts: Cluster, client: Visitor
-) -> None:
-    three = hosts.start_agents(3)
-    hosts.deploy(three[0], shop(web=web()))
-    assert client.get(path="/cgi-bin/client") in (address(CLIENT_NUMBER), f"[::ffff:{address(CLIENT_NUMBER)}]")
-    (first,) = holders(three)
-
-    first.power_off()
-    is_served(hosts, client)
-    (second,) = holders(three)
-    second.power_off()
-    is_served(hosts, client)
-    (last,) = holders(three)
-
-    first.boot()
-    second.boot()
-    is_whole(hosts, first)
-    hosts.always(lambda: holders(three) == [last], 4.0, "the address stays")
-    last.agent.gary("remove", "shop")
-    hosts.eventually(lambda: not holders(three), 5.0, "the address is removed with the application")
+@pytest.fixture(scope="module")
+def three(shared_hosts: Cluster) -> list[Host]:
+    return shared_hosts.start_agents(3)
 
 
-def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
-    hosts: Cluster, client: Visitor
-) -> None:
-    three = hosts.start_agents(3)
-    hosts.deploy(three[0], shop(web=web()))
+@pytest.fixture(scope="module")
+def site(shared_hosts: Cluster, three: list[Host]) -> Iterator[Site]:
+    """The hosts with the application ``shop``, and its client."""
+    with visitor(shared_hosts, SITE_CLIENT_NUMBER) as machine:
+        shared_hosts.deploy(three[0], shop(web=web()))
+        yield shared_hosts, machine
+
+
+def test_the_server_sees_the_clients_address_as_soon_as_the_deploy_has_ended(site: Site) -> None:
+    _, client = site
+    ip = address(SITE_CLIENT_NUMBER)
+    assert client.get(path="/cgi-bin/client", timeout_s=PATIENCE_S) in (ip, f"[::ffff:{ip}]")
+
+
+def test_an_address_in_use_is_refused(site: Site, three: list[Host]) -> None:
+    (hosts, _), blogs = site, address(153)
+    hosts.deploy(three[0], {**shop("blog", web=web(1, floating=blogs, port=8081)), "x-gary": {"resilience": 1}})
+    outsider = next(host for host in three if "blog" not in str(host.agent.ask("/v1/deployments")))
+    for used, reason in {
+        three[1].ip: "it is the address of node h2",
+        GATEWAY: "it is the host's gateway",
+        address(255): "it is the network or broadcast address of 10.77.0.0/24",
+        address(SITE_CLIENT_NUMBER): f"another machine uses it (MAC address 02:00:00:00:00:{SITE_CLIENT_NUMBER:02x})",
+        blogs: "another application uses it",
+        "192.0.2.7": "no host is in its subnet",
+    }.items():
+        refused = outsider.agent.run("deploy", str(hosts.write(shop("wiki", web=web(floating=used, port=8082)))))
+        assert refused.exit_code
+        assert f"cannot use the address {used}: {reason}" in " ".join(refused.talk.split())
+    three[0].agent.gary("remove", "blog")
+    hosts.eventually(lambda: not holders(three, blogs), PATIENCE_S, "the address is removed with its application")
+
+
+def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(site: Site, three: list[Host]) -> None:
+    hosts, client = site
     the_holder(hosts, three)
     takes_before = takes(three)  # Replicas that start together can both take the address for a moment.
     with client.browsing(timeout_s=10.0) as results:
@@ -100,6 +114,14 @@ def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
     assert not any("refused" in error for error in errors)
 
 
+def test_the_last_host_serves_the_address_after_a_power_loss(site: Site, three: list[Host]) -> None:
+    hosts, client = site
+    the_holder(hosts, three).power_off()
+    is_served(hosts, client)
+    assert len(holders(three)) == 1
+
+
+@pytest.mark.soak
 def test_an_agent_restart_interrupts_nothing_and_a_dead_agent_loses_the_address(
     hosts: Cluster, client: Visitor
 ) -> None:
@@ -122,6 +144,7 @@ def test_an_agent_restart_interrupts_nothing_and_a_dead_agent_loses_the_address(
     assert holders(three) == [second]
 
 
+@pytest.mark.soak
 def test_the_winner_announces_again_after_a_partition(hosts: Cluster, client: Visitor) -> None:
     three = hosts.start_agents(3)
     hosts.deploy(three[0], shop(web=web()))
@@ -136,23 +159,7 @@ def test_the_winner_announces_again_after_a_partition(hosts: Cluster, client: Vi
     assert client.get()
 
 
-def test_an_address_in_use_is_refused(hosts: Cluster, client: Visitor) -> None:
-    one, two = hosts.start_agents(2)
-    hosts.deploy(one, {**shop("blog", web=web(1, port=8081)), "x-gary": {"resilience": 1}})
-    outsider = one if not one.agent.ask("/v1/deployments")["deployments"] else two
-    for used, reason in {
-        two.ip: "it is the address of node h2",
-        GATEWAY: "it is the host's gateway",
-        address(255): "it is the network or broadcast address of 10.77.0.0/24",
-        address(CLIENT_NUMBER): f"another machine uses it (MAC address 02:00:00:00:00:{CLIENT_NUMBER:02x})",
-        FLOATING: "another application uses it",
-        "192.0.2.7": "no host is in its subnet",
-    }.items():
-        refused = outsider.agent.run("deploy", str(hosts.write(shop(web=web(floating=used)))))
-        assert refused.exit_code
-        assert f"cannot use the address {used}: {reason}" in " ".join(refused.talk.split())
-
-
+@pytest.mark.soak
 def test_only_willing_hosts_in_the_subnet_run_the_service(hosts: Cluster, client: Visitor) -> None:
     one, two, three, four = all_hosts = hosts.start_agents(4)
     three.agent.stop()

@@ -80,13 +80,34 @@ def send(host: Host, program: str, number: signal.Signals) -> None:
                 os.kill(pid, number)
 
 
-def test_a_flushed_firewall_and_a_deleted_tunnel_are_restored(pair: Cluster) -> None:
-    first, second = deploy(pair)
-    pair.eventually_constant(lambda: rules(first), 4.0, REPAIR_S, "the agent has seen the rules")
+@pytest.fixture(scope="module")
+def shop() -> Iterator[Cluster]:
+    """Two hosts with an application, which the tests that only repair share."""
+    require_engines()
+    with cluster(2) as hosts:
+        deploy(hosts)
+        yield hosts
+
+
+def test_the_veth_of_a_container_is_repaired_without_a_restart(shop: Cluster) -> None:
+    first, second = shop.hosts
+    started = shop.placed()
+    veth = f"$(ip -brief link show master {bridge_of(second)} | grep -o '^veth[^@]*')"
+    for damage in (f"ip link set {veth} down", f"ip link delete {veth}"):
+        for host in (first, second):
+            host.machine.run(["sh", "-ec", damage])
+        timed(shop, damage, lambda: is_served(first, second))
+    assert shop.placed() == started
+    assert "8081" in first.docker("ps", "--format={{.Ports}}")
+
+
+def test_a_flushed_firewall_and_a_deleted_tunnel_are_restored(shop: Cluster) -> None:
+    first, second = shop.hosts
+    shop.eventually_constant(lambda: rules(first), 4.0, REPAIR_S, "the agent has seen the rules")
     before = rules(first)
     first.machine.run(["sh", "-ec", f"nft flush ruleset; ip -netns {ROUTER} link delete {ROUTER}0"])
-    timed(pair, "all rules are back", lambda: rules(first) == before)
-    timed(pair, "requests succeed", lambda: is_served(first, second))
+    timed(shop, "all rules are back", lambda: rules(first) == before)
+    timed(shop, "requests succeed", lambda: is_served(first, second))
     first.docker("network", "create", "another")
 
 
@@ -119,18 +140,7 @@ def test_each_part_that_traffic_needs_is_repaired(pair: Cluster) -> None:
     assert pair.placed() == started
 
 
-def test_the_veth_of_a_container_is_repaired_without_a_restart(pair: Cluster) -> None:
-    first, second = deploy(pair)
-    started = pair.placed()
-    veth = f"$(ip -brief link show master {bridge_of(second)} | grep -o '^veth[^@]*')"
-    for damage in (f"ip link set {veth} down", f"ip link delete {veth}"):
-        for host in (first, second):
-            host.machine.run(["sh", "-ec", damage])
-        timed(pair, damage, lambda: is_served(first, second))
-    assert pair.placed() == started
-    assert "8081" in first.docker("ps", "--format={{.Ports}}")
-
-
+@pytest.mark.soak
 def test_no_packet_is_fragmented_over_a_vpn_and_doctor_names_what_a_host_lacks(pair: Cluster, tmp_path: Path) -> None:
     for host in pair.hosts:
         host.machine.run(["ip", "link", "set", "eth0", "mtu", "1280"])

@@ -14,9 +14,7 @@ import pytest
 
 from tests.engines.https import Browser, acme_server, build_traefik, connect, load_nginx, seen_as, site
 from tests.engines.namespaces import address
-from tests.engines.releases import PRESENT, released
 from tests.engines.requirement import require_btrfs
-from tests.engines.test_upgrading import restart
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
@@ -96,40 +94,20 @@ def certificate(client, ip, acme):
         return None
 
 
-@pytest.mark.parametrize("options", [(), ("--address", address(152))])
-def test_doctor_reports_the_edge_of_0_16_and_its_command_updates_it_with_the_certificates(hosts, tmp_path, options):
+def test_the_proxy_keeps_its_certificates_when_it_gets_a_floating_address_and_loses_it(hosts, tmp_path):
     require_btrfs()
-    three, client = hosts.start_agents(3, release=released("0.16.0")), hosts.hosts[3]
-    agent, ips = three[0].agent, options[1:] or [host.ip for host in three]
+    three, client, floating = hosts.start_agents(3), hosts.hosts[3], address(152)
+    first = three[0]
     load_nginx(three, tmp_path)
-
-    def remedies():
-        findings = json.loads(agent.run("doctor", "--json").output)["findings"]
-        return [finding["remedy"] for finding in findings if finding["check"] == "proxy"]
-
-    with acme_server(hosts, client, ips[0], tmp_path) as acme:
-        build_traefik(three[0], acme, tmp_path / "image")
-        agent.gary("https", *options)
-        hosts.deploy(three[0], site("shop", "shop.example.com"))
-        before = hosts.eventually(lambda: certificate(client, ips[0], acme), PATIENCE_S, "the shop is served")
-        assert (seen_as(client, ips[0], "shop.example.com", acme.root) == {client.ip}) == bool(options)
-        for host in three:
-            restart(host, PRESENT)
-            hosts.eventually(lambda host=host: hosts.sees(host, three), PATIENCE_S, "it is back")
-        (remedy,) = remedies()
-        started = time.monotonic()
-        done = agent.run(*remedy.rpartition(": gary ")[2].split())
-        print(done.output, done.talk)
-        assert (done.exit_code, "stop serving" in done.talk) == (0, False)
-        hosts.eventually(lambda: {certificate(client, ip, acme) for ip in ips} == {before}, PATIENCE_S, "it is kept")
-        print(f"the update took {time.monotonic() - started:.1f} s")
-        assert all(seen_as(client, ip, "shop.example.com", acme.root) == {client.ip} for ip in ips)
-        assert remedies() == []
-
-        switch = agent.run("https", "--yes", *(() if options else ("--address", address(152))))
-        assert (switch.exit_code, "the proxy will stop serving at" in switch.talk) == (0, True), switch.talk
-        ip = three[0].ip if options else address(152)
-        hosts.eventually(lambda: certificate(client, ip, acme) == before, PATIENCE_S, "the other mode serves")
+    with acme_server(hosts, client, first.ip, tmp_path) as acme:
+        build_traefik(first, acme, tmp_path / "image")
+        first.agent.gary("https")
+        hosts.deploy(first, site("shop", "shop.example.com"))
+        before = hosts.eventually(lambda: certificate(client, first.ip, acme), PATIENCE_S, "the shop is served")
+        for ip, options in ((floating, ("--address", floating)), (first.ip, ())):
+            switch = first.agent.run("https", "--yes", *options)
+            assert (switch.exit_code, "the proxy will stop serving at" in switch.talk) == (0, True), switch.talk
+            hosts.eventually(lambda ip=ip: certificate(client, ip, acme) == before, PATIENCE_S, f"{ip} serves")
     hosts.reset()
 
 

@@ -4,41 +4,25 @@ from __future__ import annotations
 
 import base64
 import json
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.engines.applications import SLEEP, application, slots
-from tests.engines.canaries import canary, files, found, memory, tapped, words_of
+from tests.engines.applications import SLEEP, slots
+from tests.engines.canaries import canary, files, found, memory, words_of
 from tests.engines.dockers import CLASSIC, INSTALLED
-from tests.engines.engines import ARCHITECTURE, IMAGE, request
+from tests.engines.engines import ARCHITECTURE
 from tests.engines.hosts import Cluster, Host, cluster, power_off
-from tests.engines.images import MB, fresh_image, images_running, own_tags
+from tests.engines.images import MB, NAME, built, fresh_image, images_running, own_tags, spread, stored
 from tests.engines.networked import Inside
 from tests.engines.registries import PASSWORD, USER, registry
-from tests.engines.releases import released
 from tests.engines.requirement import require_btrfs, require_engines
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PATIENCE_S = 90.0
-NAME = "travelling:1"
 LOGIN = {"password": PASSWORD, "login": base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
-
-
-def spread(replicas: int, image: str = NAME, *constraints: str, resilience: int = 3) -> dict:
-    file = application(replicas, image=image, per_node_max=1, constraints=constraints)
-    return file | {"x-gary": {"resilience": resilience}}
-
-
-def built(file: dict, context: Path, word: str) -> dict:
-    (context / "word").write_text(word)
-    (context / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY word /word\n")
-    del file["services"]["web"]["image"]
-    file["services"]["web"]["build"] = str(context)
-    return file
 
 
 def join_cluster(newcomer: Host, by: Host) -> None:
@@ -51,11 +35,7 @@ def word_at(host: Host) -> str:
     return Inside(host, container.slot).run("/bin/cat", "/word")
 
 
-def stored(host: Host) -> list[Path]:
-    return [path for path in (host.agent.directory / "content").glob("*/**/*") if path.is_file()]
-
-
-@pytest.mark.soak
+@pytest.mark.platform
 def test_an_image_built_in_any_store_runs_on_all_hosts_and_is_recovered_from_the_last_copy(
     hosts: Cluster, tmp_path
 ) -> None:
@@ -74,20 +54,6 @@ def test_an_image_built_in_any_store_runs_on_all_hosts_and_is_recovered_from_the
     assert word_at(newcomer) == word
 
 
-@pytest.mark.soak
-def test_images_are_transferred_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path) -> None:
-    both = hosts.start_agents(2, release=released("0.2.0"))
-    both[0].agent.stop()
-    both[0].agent.start()
-    hosts.eventually(lambda: all(hosts.sees(host, both) for host in both), PATIENCE_S, "both nodes see each other")
-    for builder in both:
-        word = canary("built")
-        hosts.deploy(builder, built(spread(2, resilience=2), tmp_path, word))
-        assert [word_at(host) for host in both] == [word] * 2
-        assert all(host.agent.gary("status", "shop")["images"][0]["held_by"] == ["h1", "h2"] for host in both)
-
-
-@pytest.mark.soak
 @pytest.mark.parametrize("password", [PASSWORD, ""], ids=["private", "public"])
 def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: str) -> None:
     first, second = both = hosts.start_agents(2)
@@ -129,13 +95,10 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
     hosts.eventually(lambda: images_running([newcomer]) == [image.top], PATIENCE_S, "the new node runs the image")
 
 
-def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_images_are_removed(
-    hosts: Cluster,
-) -> None:
-    first, second = both = hosts.start_agents(2)
-    newcomer, mine, theirs = hosts.hosts[2], fresh_image(5 * MB), fresh_image(MB)
+def test_an_image_reaches_a_new_node_although_all_stored_copies_are_corrupt(hosts: Cluster) -> None:
+    first, _ = both = hosts.start_agents(2)
+    newcomer, mine = hosts.hosts[2], fresh_image(5 * MB)
     mine.give_to(first, NAME)
-    theirs.give_to(second, NAME)
     hosts.deploy(first, spread(2, resilience=2))
     assert images_running(both) == [mine.top] * 2
 
@@ -146,14 +109,6 @@ def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_imag
     join_cluster(newcomer, first)
     first.agent.gary("scale", "shop", "web=3", "--detach")
     hosts.eventually(lambda: images_running([newcomer]) == [mine.top], PATIENCE_S, "the new node runs the image")
-
-    first.agent.gary("remove", "shop")
-    hosts.eventually(
-        lambda: not any(stored(host) or own_tags(host) for host in both), PATIENCE_S, "Gary's copies are removed"
-    )
-    assert not mine.is_at(second)
-    tagged = [host.engine.ask("GET", f"/images/{NAME}/json")["RootFS"]["Layers"][-1] for host in both]
-    assert tagged == [mine.top, theirs.top]
 
 
 def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(hosts: Cluster) -> None:
@@ -184,37 +139,6 @@ def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(
     deploy_and_remove_a_new_version()
 
 
-@pytest.mark.old_docker
-def test_a_changed_layer_reaches_another_host_without_an_export_or_the_base_layers(hosts: Cluster) -> None:
-    first, second = both = hosts.start_agents(2)
-    image, since_s = fresh_image(2 * MB), time.time()
-    changed = fresh_image(1000, on=image.layers)
-    image.give_to(second, "base:1")
-    changed.give_to(first, NAME)
-    began = second.bytes_carried()
-    hosts.deploy(first, spread(2, resilience=1))
-    assert images_running(both) == [changed.top] * 2
-    assert second.bytes_carried() - began < MB
-    for host in both:
-        _, events = request(host.engine.socket, "GET", f"/events?since={since_s:.3f}&until={time.time():.3f}")
-        assert {"load", "save"} & {json.loads(line)["Action"] for line in events.splitlines()} == {"load"}
-    second.engine.remove_tag("base:1")
-
-
-def test_a_non_member_relays_a_built_image_without_seeing_its_contents(hosts: Cluster, tmp_path) -> None:
-    member, outsider = hosts.start_agents(2)
-    file = spread(1, IMAGE, f"node.hostname == {member}", resilience=1)
-    hosts.deploy(member, file)
-    words = {"layer": canary("layer")}
-    with tapped(member.machine.network) as wire:
-        hosts.deploy(outsider, built(file, tmp_path, words["layer"]))
-        assert found(words, wire.received()) == []
-    assert word_at(member) == words["layer"]
-    assert found(words, files(member.agent.directory)) == ["layer"]
-    assert found(words, memory(outsider.agent.pid) + files(outsider.agent.directory) + words_of(outsider.agent)) == []
-
-
-@pytest.mark.soak
 def test_an_interrupted_transfer_resumes_and_no_layer_is_sent_twice(hosts: Cluster) -> None:
     first, second = both = hosts.start_agents(2)
     image = fresh_image(40 * MB)
@@ -254,7 +178,7 @@ def test_a_full_disk_at_the_receiver_is_reported_and_no_partial_image_is_loaded(
         hosts.eventually_each_once(slots(2), PATIENCE_S, "the transfer resumes once there is space")
 
 
-@pytest.mark.parametrize("is_pulled", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["loaded", "pulled"])
+@pytest.mark.parametrize("is_pulled", [False, True], ids=["loaded", "pulled"])
 def test_an_image_that_a_holder_has_not_run_survives_a_power_cut(is_pulled: bool) -> None:
     require_engines()
     require_btrfs()

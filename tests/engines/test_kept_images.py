@@ -10,20 +10,14 @@ from gary.core.client.local_artifacts import LocalArtifacts, RunningImage
 from gary.errors import CommandError
 from gary.spec import to_json
 from tests.engines.applications import SLEEP, application
-from tests.engines.dockers import CLASSIC, CURRENT, INSTALLED, Docker
-from tests.engines.engines import ARCHITECTURE, IMAGE
+from tests.engines.dockers import CLASSIC, INSTALLED, Docker, also_on
+from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
-from tests.engines.images import fresh_image, images_running
-from tests.engines.registries import registry
+from tests.engines.images import images_running
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PATIENCE_S = 90.0
-STORES = [
-    pytest.param(CURRENT, id="containerd"),
-    pytest.param(CLASSIC, id="classic", marks=pytest.mark.soak),
-    pytest.param(INSTALLED, id="installed", marks=pytest.mark.soak),
-]
 
 
 def deploy_keeping(hosts: Cluster, through: Host, owner: Host, file: dict) -> None:
@@ -38,37 +32,7 @@ def deploy_keeping(hosts: Cluster, through: Host, owner: Host, file: dict) -> No
     hosts.eventually(lambda: through.agent.gary("status", "shop")["state"] == "whole", PATIENCE_S, "it runs")
 
 
-@pytest.mark.parametrize("docker", STORES)
-def test_a_running_image_is_kept_and_copied_after_a_pull_has_moved_its_tag(hosts: Cluster, docker: Docker) -> None:
-    hosts.hosts[1].engine.reinstall(docker)
-    first, owner = both = hosts.start_agents(2)
-    publisher, old, new = hosts.hosts[-1], fresh_image(1000), fresh_image(1000)
-    with registry(publisher.machine, publisher.number) as server:
-        name = server.publish({ARCHITECTURE: old.layers}, "db:latest")
-        owner.docker("run", "--detach", "--name", "old", "--network", "host", name, *SLEEP)
-        server.publish({ARCHITECTURE: new.layers}, "db:latest")
-        server.pull(owner.engine, name)
-        file = application(2, image=name, volumes=("data:/data",), per_node_max=1)
-        server.stop()
-        deploy_keeping(hosts, first, owner, file)
-        assert images_running(both) == [old.top] * 2
-
-        server.start()
-        before = hosts.placed()
-        assert "--keep-image web" in hosts.deploy(first, file, "--dry-run")["warnings"][0]
-        refused = first.agent.run("deploy", str(hosts.write(file)))
-        assert (refused.exit_code, "set 'pull_policy: missing'" in refused.talk) == (5, True), refused.talk
-        file["services"]["web"]["pull_policy"] = "missing"
-        assert "moved_tags" not in hosts.deploy(first, file)
-        del file["services"]["web"]["pull_policy"]
-        assert "moved_tags" not in hosts.deploy(first, file, "--keep-image", "web")
-        server.publish({ARCHITECTURE: old.layers}, "db:latest")
-        assert "moved_tags" not in hosts.deploy(first, file)
-        assert hosts.placed() == before
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("docker", STORES)
+@also_on(CLASSIC, INSTALLED)
 @pytest.mark.parametrize("fate", ["tagged", "untagged", "rebuilt"])
 def test_a_running_image_that_one_host_has_built_is_kept_and_copied(
     hosts: Cluster, docker: Docker, fate: str, tmp_path

@@ -1,109 +1,174 @@
-"""Tests failover: hosts are disconnected or die, in any number and order, and the remaining hosts take over."""
+"""A journey in which agents are killed, a host is cut off, and one loses power. ``web`` stays on h1; ``db`` moves."""
 
 from __future__ import annotations
 
-import functools
 import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
-from tests.engines.applications import application, slots
-from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, power_off
+from tests.engines.applications import SLEEP
+from tests.engines.canaries import canary, found
+from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.networked import (
+    DEPLOY_TIMEOUT_S,
+    PATIENCE_S,
+    PORT,
+    Inside,
+    answering,
+    anywhere,
+    reaches,
+    response_to,
+    service,
+)
+from tests.engines.outside import in_namespace
+from tests.engines.planted import host_data
+from tests.inboxes import Inbox, mail_server, webhook
 
 pytestmark = pytest.mark.engine
 
-RETURN_TIMEOUT_S = 60.0
-MANY_STARTS_TIMEOUT_S = 60.0
-"""The last host starts ten containers at once, on CPUs that it shares with other tests."""
-STEADY_S = 3.0
+
+@dataclass(frozen=True)
+class Shop:
+    """``virtual`` is the address that the name ``db`` had at first."""
+
+    cluster: Cluster
+    nodes: list[Host]
+    outside: Host
+    web: Inside
+    virtual: str
+
+    @property
+    def live(self) -> list[Host]:
+        return [host for host in self.nodes if host.is_on]
+
+    @property
+    def home(self) -> Host:
+        (host,) = (host for host in self.nodes[1:] if host.running())
+        return host
+
+    def wait_until_whole(self) -> None:
+        def is_whole() -> bool:
+            states = (host.agent.ask("/v1/deployments/shop")["state"] for host in self.nodes)
+            return all(self.cluster.sees(host, self.nodes) for host in self.nodes) and set(states) == {"whole"}
+
+        self.cluster.eventually(is_whole, DEPLOY_TIMEOUT_S, "shop is whole")
+
+    def wait_until_each_member_forwards(self) -> None:
+        def forwards(host: Host) -> bool:
+            return response_to(self.outside, host.ip, 8080) == "db"
+
+        self.cluster.eventually(lambda: all(in_parallel(forwards, self.live)), DEPLOY_TIMEOUT_S, "all ports answer")
 
 
-def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at_once(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(20))
-    assert hosts.each_once(slots(20)), hosts.report()
-    before = hosts.placed()
-    cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
+@pytest.fixture(scope="module")
+def shop(shared_hosts: Cluster) -> Shop:
+    front, *_ = nodes = shared_hosts.start_agents(3)
+    db = anywhere(*answering("echo db"), constraints=(f"node.hostname != {front.name}",))
+    db["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+    shared_hosts.deploy(front, {"name": "shop", "services": {"web": service(front, *SLEEP), "db": db}})
+    web = Inside(front, "web/1")
+    reaches(shared_hosts, web, "db", "db")
+    (virtual,) = web.looked_up("db")
+    return Shop(shared_hosts, nodes, shared_hosts.hosts[3], web, virtual)
 
+
+def test_each_member_answers_at_an_ingress_port(shop: Shop) -> None:
+    shop.wait_until_each_member_forwards()
+
+
+def test_containers_and_their_names_outlive_the_agents(shop: Shop) -> None:
+    before = shop.cluster.placed()
+    for host in shop.nodes:
+        host.agent.kill()
+    answers = {shop.web.asked("db", PATIENCE_S)}
+    in_parallel(lambda host: host.agent.start(), shop.nodes)
+    answers.add(shop.web.asked(shop.virtual, PATIENCE_S))
+    shop.wait_until_whole()
+    assert answers == {"db"}
+    shop.cluster.eventually(lambda: shop.cluster.placed() == before, DEPLOY_TIMEOUT_S, "nothing was restarted")
+
+
+def test_a_host_that_is_cut_off_keeps_its_replica_and_one_of_the_two_stops_when_it_returns(shop: Shop) -> None:
+    hosts, cut_off, before = shop.cluster, shop.home, shop.cluster.placed()
     cut_off.cut()
-    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, f"all 20 run without {cut_off}", on=present)
-    assert len(hosts.running([cut_off])[cut_off.name]) == 4, "a disconnected host keeps its containers running"
-    meanwhile = hosts.placed()
-    assert set(before) <= set(meanwhile), "no container was restarted or moved unnecessarily"
-
-    cut_off.restore()
-    hosts.eventually_each_once(slots(20), RETURN_TIMEOUT_S, "the duplicate replicas are stopped")
-    hosts.stays_each_once(slots(20), STEADY_S)
-    assert set(hosts.placed()) <= set(meanwhile), "nothing was restarted"
-
-    left = everyone[3:]
-    before = hosts.placed(left)
-
-    power_off(everyone[:3])
-
-    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "all 20 run on the two that are left", on=left)
-    assert set(before) <= set(hosts.placed(left)), "their own containers were not restarted"
+    try:
+        present = [host for host in shop.nodes if host is not cut_off]
+        hosts.eventually_each_once(["db/1", "web/1"], DEPLOY_TIMEOUT_S, f"both run without {cut_off}", on=present)
+        meanwhile = hosts.placed()
+    finally:
+        cut_off.restore()
+    assert set(before) < set(meanwhile), "no container was stopped or restarted"
+    shop.wait_until_whole()
+    hosts.eventually_each_once(["db/1", "web/1"], DEPLOY_TIMEOUT_S, "the duplicate is stopped")
+    assert set(hosts.placed()) < set(meanwhile), "nothing was restarted"
 
 
-@pytest.mark.soak
-def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    deployed = hosts.deploy(everyone[0], application(20))
-    last = everyone[4]
-    before = hosts.placed([last])
-    for host in everyone[:4]:
-        begin = time.monotonic()
-        host.power_off()
-        left = [each for each in everyone if each.is_on]
-        hosts.eventually_each_once(slots(20), MANY_STARTS_TIMEOUT_S, f"all 20 run on {left}", on=left)
-        time.sleep(max(0.0, begin + 10 - time.monotonic()))  # they die 10 s apart
-    assert hosts.each_once(slots(20), [last]), hosts.report()
-    assert set(before) <= set(hosts.placed([last]))
+@dataclass(frozen=True)
+class Receivers:
+    """``secrets`` has a part of each URL. ``output`` is all that the commands have printed."""
 
-    for host in everyone[:4]:
-        host.power_on()
-        host.agent.start()
-
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), RETURN_TIMEOUT_S, "all are back")
-    hosts.eventually_each_once(slots(20), RETURN_TIMEOUT_S, "20 run, each once")
-    hosts.eventually(
-        lambda: last.agent.ask("/v1/deployments/shop")["state"] == "whole",
-        RETURN_TIMEOUT_S,
-        "the deployment has converged",
-    )
-    hosts.stays_each_once(slots(20), STEADY_S)
-    assert last.agent.gary("status", "shop")["id"] == deployed["id"]
+    inboxes: tuple[Inbox, ...]
+    secrets: dict[str, str]
+    output: str
+    since_s: float
 
 
-@pytest.mark.soak
-def test_08_a_single_replica_survives_the_loss_of_one_host_after_another(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(1))
-    left = list(everyone)
-    while len(left) > 1:
-        runner = only_runner(left)
-        hosts.eventually(
-            functools.partial(is_replicated, runner, min(3, len(left))),
-            TAKE_OVER_TIMEOUT_S,
-            "enough nodes store the document again",
-        )
-        left.remove(runner)
-        runner.power_off()
-        hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, f"the replica fails over from {runner}", on=left)
-    hosts.eventually(
-        lambda: left[0].agent.gary("status", "shop")["state"] == "whole",
-        TAKE_OVER_TIMEOUT_S,
-        "the last host has converged",
-    )
+@pytest.fixture(scope="module")
+def receivers(shop: Shop) -> Iterator[Receivers]:
+    server, opener, since_s = shop.outside.ip, partial(in_namespace, shop.outside.machine.network), time.time()
+    secrets = {where: canary(where) for where in ("hook", "mail", "dead")}
+    with webhook(server, opener) as hook, mail_server(server, opener) as mail:
+        urls = {
+            "hook": f"http://{server}:{hook.port}/{secrets['hook']}",
+            "mail": f"mailto://{server}:{mail.port}?from=gary@example.org&to={secrets['mail']}@example.org",
+            "dead": f"json://{server}:1/{secrets['dead']}",
+        }
+        notify = partial(shop.nodes[0].agent.run, "notify")
+        results = [notify("add", "--name", name, stdin=f"{url}\n") for name, url in urls.items()]
+        results += [notify("add", "--json", stdin=f"syslog://{secrets['dead']}"), notify("list", "--json")]
+        assert [done.exit_code for done in results] == [0, 0, 0, 2, 0], results
+        yield Receivers((hook, mail), secrets, str(results), since_s)
 
 
-def only_runner(hosts: list[Host]) -> Host:
-    runners = [host for host in hosts if host.running()]
-    assert len(runners) == 1, runners
-    return runners[0]
+@pytest.fixture(scope="module")
+def lost(shop: Shop, receivers: Receivers) -> Host:
+    """The host of ``db``, after its power loss."""
+    home = shop.home
+    home.power_off()
+    return home
 
 
-def is_replicated(runner: Host, members: int) -> bool:
-    """Whether ``runner`` reports that at least ``members`` live members store the document."""
-    have: int = runner.agent.ask("/v1/deployments/shop")["resilience"]["have"]
-    return have >= members
+def test_a_test_notification_says_which_receivers_it_has_reached(shop: Shop, receivers: Receivers) -> None:
+    done = shop.nodes[0].agent.run("notify", "test")
+    lines = ["dead: cannot send from h1: connection refused", "hook: sent from h1", "mail: sent from h1"]
+    assert (done.exit_code, done.output.splitlines()) == (1, lines)
+    assert found(receivers.secrets, done.talk.encode()) == []
+
+
+@pytest.mark.usefixtures("lost")
+def test_a_name_its_address_and_an_ingress_port_follow_a_replica_after_a_power_loss(shop: Shop) -> None:
+    reaches(shop.cluster, shop.web, "db", "db")
+    reaches(shop.cluster, shop.web, shop.virtual, "db")
+    shop.wait_until_each_member_forwards()
+
+
+def test_a_power_loss_is_reported_by_webhook_and_mail(shop: Shop, receivers: Receivers, lost: Host) -> None:
+    for inbox in receivers.inboxes:
+        letter = shop.cluster.eventually(partial(inbox.find, f"{lost.name} is down"), DEPLOY_TIMEOUT_S, "a message")
+        assert "Run: gary nodes" in letter.body
+        assert found(receivers.secrets, letter.to.encode())
+
+
+@pytest.mark.usefixtures("lost")
+def test_no_url_of_a_receiver_leaks_even_if_it_fails(shop: Shop, receivers: Receivers) -> None:
+    def logs() -> bytes:
+        return b"".join(host.agent.log.read_bytes() for host in shop.live)
+
+    failure = b"cannot send to the receiver dead: connection refused"
+    shop.cluster.eventually(lambda: failure in logs(), DEPLOY_TIMEOUT_S, "the failure is logged")
+    outputs = {f"{where} of {host}": data for host in shop.live for where, data in host_data(host, receivers.since_s)}
+    outputs |= {"logs": logs(), "commands": receivers.output.encode()}
+    assert {where: seen for where, data in outputs.items() if (seen := found(receivers.secrets, data))} == {}

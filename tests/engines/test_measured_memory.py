@@ -9,7 +9,7 @@ from tests.engines.applications import application
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, cluster, in_parallel
 from tests.engines.small_hosts import CGROUPS, MEMORY_BYTES
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 MIB = 2**20
 LOST = ("one", "two", "three", "four")
@@ -85,7 +85,6 @@ def starting_first(version):
     return file
 
 
-@pytest.mark.soak
 def test_neither_an_update_nor_an_added_replica_kills_a_neighbour():
     with cluster(1, is_small=True) as hosts:
         (host,) = hosts.start_agents(1)

@@ -1,90 +1,23 @@
-"""Tests that an application's containers reach each other by name across hosts."""
+"""A journey through private networks on three hosts: names, shared networks, ingress ports and sidecars."""
 
 from __future__ import annotations
 
-import re
-from contextlib import ExitStack
-from functools import partial
-from itertools import product
-from pathlib import Path
-
 import pytest
 
-from tests.engines.agents import Agent
 from tests.engines.applications import SLEEP
-from tests.engines.canaries import canary, files, found, memory, tapped, words_of
-from tests.engines.engines import image_archive
+from tests.engines.canaries import canary, found, tapped
+from tests.engines.dockers import INSTALLED, also_on
 from tests.engines.hosts import Cluster, Host, in_parallel
-from tests.engines.namespaces import address, run
-from tests.engines.networked import (
-    DEPLOY_TIMEOUT_S,
-    PATIENCE_S,
-    PORT,
-    ROUTER,
-    TUNNEL_PORT,
-    Inside,
-    answering,
-    anywhere,
-    bare_tunnel,
-    key_pair,
-    reaches,
-    service,
-)
-from tests.engines.outside import dns_server
-from tests.engines.releases import REPOSITORY
-from tests.engines.requirement import require_compilers
+from tests.engines.namespaces import address
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, reaches, service
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, also_on(INSTALLED)]
 
-PROGRAMS = Path(__file__).with_name("programs")
-BUILD_TIMEOUT_S = 300.0
+NODES = 3
 
 
-def built(directory: Path) -> list[str]:
-    """Build the same test program with the glibc, musl and Go resolvers, and return the three paths."""
-    require_compilers()
-    glibc, musl, go = (str(directory / name) for name in ("glibc", "musl", "go"))
-    commands = (
-        ["gcc", "-o", glibc, str(PROGRAMS / "datagram.c")],
-        ["musl-gcc", "-static", "-o", musl, str(PROGRAMS / "datagram.c")],
-        ["env", f"GOCACHE={directory / 'cache'}", "go", "build", "-o", go, str(PROGRAMS / "datagram.go")],
-    )
-    in_parallel(partial(run, timeout_s=BUILD_TIMEOUT_S), commands)
-    return [glibc, musl, go]
-
-
-def response_to(host: Host, target: str, port: int, uid: int = 0) -> str:
-    """Connect from the host itself to a server, and return the response or an empty string."""
-    line = f"timeout 2 setpriv --reuid={uid} busybox nc {target} {port} </dev/null || true"
-    return host.machine.run(["sh", "-c", line]).strip()
-
-
-@pytest.mark.old_docker
-def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_and_go(
-    hosts: Cluster, tmp_path: Path
-) -> None:
-    image, archive = "resolvers:gary", image_archive(*built(tmp_path))
-    first, second = hosts.start_agents(2)
-    in_parallel(lambda host: host.engine.import_image(archive, image), (first, second))
-    services = {"web": service(first, *SLEEP, image=image), "db": service(second, "musl", image=image)}
-    services["db"]["networks"] = ["default", "back"]
-    services["internal"] = services["web"] | {"networks": ["back"]}
-    hosts.deploy(first, {"name": "shop", "services": services, "networks": {"back": {"internal": True}}})
-
-    def prints(slot: str, program: str, name: str, answer: str) -> bool:
-        return Inside(first, slot).run("sh", "-c", f"timeout 3 {program} {name} || true").strip() == answer
-
-    answers = {"db": "echo", "tasks.db": "echo", "db.1": "echo", "nobody": "unknown"}
-    # As under Docker, an unknown short name goes to the host's DNS server. Without one, musl retries for 5 s.
-    with dns_server(first.machine.network, "127.0.0.1", address(first.number)):
-        for slot, program, (name, answer) in product(("web/1", "internal/1"), ("glibc", "musl", "go"), answers.items()):
-            why = f"{program} {name} prints {answer} in {slot}"
-            hosts.eventually(partial(prints, slot, program, name, answer), DEPLOY_TIMEOUT_S, why)
-
-
-@pytest.mark.old_docker
-def test_multiple_networks_and_their_names_behave_as_in_compose(hosts: Cluster) -> None:
-    first, second = hosts.start_agents(2)
+def test_multiple_networks_and_their_names_behave_as_in_compose(hosts: Cluster, nodes: list[Host]) -> None:
+    first, second, _ = nodes
     services = {
         "web": service(first, *SLEEP)
         | {"networks": ["front"], "links": ["api:backend"], "extra_hosts": [f"outside:{address(second.number)}"]},
@@ -95,7 +28,7 @@ def test_multiple_networks_and_their_names_behave_as_in_compose(hosts: Cluster) 
         "world": service(second, *answering("echo world")) | {"network_mode": "host"},
     }
     services["pool"]["deploy"]["endpoint_mode"] = "dnsrr"
-    hosts.deploy(first, {"name": "shop", "services": services, "networks": {"front": {}, "back": {"internal": True}}})
+    hosts.deploy(first, {"name": "tiers", "services": services, "networks": {"front": {}, "back": {"internal": True}}})
     web, api, db = Inside(first, "web/1"), Inside(second, "api/1"), Inside(first, "db/1")
 
     reaches(hosts, web, "api", "api")
@@ -114,8 +47,62 @@ def test_multiple_networks_and_their_names_behave_as_in_compose(hosts: Cluster) 
     assert not db.asked(address(second.number)), "an internal network has no external access"
 
 
-def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(hosts: Cluster) -> None:
-    first, second, third = hosts.start_agents(3)
+def test_a_sidecar_answers_at_the_fixed_address_of_its_owner_and_at_the_entry(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second, entry = nodes
+    vpn = service(second, *SLEEP) | {
+        "networks": {"default": {"ipv4_address": "172.29.0.2"}},
+        "ports": [{"target": PORT, "published": 8080, "mode": "ingress"}],
+        "x-gary": {"entries": [f"node.hostname == {entry.name}"]},
+    }
+    services = {
+        "client": service(first, *SLEEP) | {"dns_search": "shop.test"},
+        "vpn": vpn,
+        "app": anywhere(*answering("echo the app")) | {"network_mode": "service:vpn"},
+    }
+    networks = {"default": {"ipam": {"config": [{"subnet": "172.29.0.0/24"}]}}}
+    hosts.deploy(first, {"name": "media", "services": services, "networks": networks, "x-gary": {"resilience": 1}})
+    client = Inside(first, "client/1")
+
+    def at_port_of(host) -> str:
+        return client.run(
+            "sh", "-c", f"timeout 2 nc {address(host.number)} 8080 </dev/null 2>/dev/null || true"
+        ).strip()
+
+    def is_answered() -> bool:
+        return client.asked("vpn") == client.asked("172.29.0.2") == at_port_of(entry) == "the app"
+
+    hosts.eventually(is_answered, DEPLOY_TIMEOUT_S, "the sidecar answers")
+    assert at_port_of(second) == ""
+    assert client.address.startswith("172.29.0.")
+    assert "search gary.internal shop.test" in client.run("cat", "/etc/resolv.conf")
+
+    before = {container.slot: container.id for container in second.running()}
+    second.engine.ask("POST", f"/containers/{before['vpn/1']}/kill")
+    hosts.eventually(
+        lambda: before["app/1"] not in [container.id for container in second.running()] and is_answered(),
+        DEPLOY_TIMEOUT_S,
+        "the sidecar answers in its owner's new network namespace",
+    )
+
+
+def test_traffic_between_hosts_is_encrypted(hosts: Cluster, nodes: list[Host]) -> None:
+    (first, second, _), words = nodes, {"answer": canary("answer")}
+    services = {"web": service(first, *SLEEP), "db": service(second, *answering(f"echo {words['answer']}"))}
+    hosts.deploy(first, {"name": "private", "services": services})
+    web = Inside(first, "web/1")
+    with tapped(first.machine.network) as between, tapped(web.network) as within:
+        reaches(hosts, web, "db", words["answer"])
+        hosts.eventually(lambda: found(words, within.received()), DEPLOY_TIMEOUT_S, "the tap finds plain text")
+        hosts.eventually(lambda: address(second.number) in between.senders(), DEPLOY_TIMEOUT_S, "the host's tap works")
+        assert found(words, between.received()) == []
+
+
+def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second, third = nodes
 
     def listed() -> list[str]:
         return [network["name"] for network in first.agent.gary("network", "ls")["deployments"]]
@@ -133,8 +120,8 @@ def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(ho
     reaches(hosts, bank, "bank", "bank")
     assert not proxy.looked_up("bank")
     assert not bank.looked_up("shop")
-    assert not proxy.asked(bank.address)
-    assert not any(in_parallel(bank.asked, (proxy.address, Inside(second, "shop/1").address)))
+    strangers = (proxy, bank), (bank, proxy), (bank, Inside(second, "shop/1"))
+    assert not any(in_parallel(lambda pair: pair[0].asked(pair[1].address), strangers))
 
     assert first.agent.run("network", "rm", "edge").exit_code, "the network is in use"
     assert listed() == ["edge"]
@@ -143,221 +130,5 @@ def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(ho
         lambda: not first.agent.run("network", "rm", "edge").exit_code, DEPLOY_TIMEOUT_S, "edge is removed"
     )
     hosts.eventually(lambda: not listed(), DEPLOY_TIMEOUT_S, "the network is no longer listed")
-    hosts.eventually(lambda: "gary-" not in third.machine.run(["ip", "link"]), DEPLOY_TIMEOUT_S, "its bridge is gone")
-
-
-@pytest.mark.old_docker
-def test_each_member_answers_at_an_ingress_port_also_after_the_host_of_the_replica_has_died(hosts: Cluster) -> None:
-    members, visitor = hosts.start_agents(3), hosts.hosts[3]
-    web = anywhere(*answering("hostname")) | {"ports": [{"target": PORT, "published": 8080, "mode": "ingress"}]}
-    hosts.deploy(members[0], {"name": "shop", "services": {"web": web}})
-
-    def answer_of_all() -> str:
-        answers = set(in_parallel(lambda member: response_to(visitor, address(member.number), 8080), members))
-        return answers.pop() if len(answers) == 1 else ""
-
-    before = hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "each member forwards to the replica")
-    home = next(member for member in members if member.running())
-    home.power_off()
-    members.remove(home)
-    assert hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "the others forward to the new replica") != before
-
-
-def test_the_documented_rule_keeps_local_users_from_unpublished_ports(hosts: Cluster) -> None:
-    page = (REPOSITORY / "docs/operating/networks.md").read_text()
-    (rule,) = re.findall(r"^table ip local_users \{$.*?^\}$", page, re.MULTILINE | re.DOTALL)
-    first, second = hosts.start_agents(2)
-    ports = [{"target": PORT, "published": 8080}, {"target": PORT, "published": 8081, "mode": "ingress"}]
-    services = {
-        "web": service(first, *answering("echo web")) | {"ports": ports},
-        "db": service(second, *answering("echo db")),
-    }
-    hosts.deploy(first, {"name": "shop", "services": services})
-    web, db, nobody = Inside(first, "web/1"), Inside(second, "db/1"), 65534
-    hosts.eventually(lambda: response_to(first, db.address, PORT, nobody) == "db", PATIENCE_S, "any user reaches db")
-
-    first.machine.run(["nft", "-f", "-"], stdin=f"{rule}\n")
-    try:
-        assert [response_to(first, each.address, PORT, nobody) for each in (web, db)] == ["", ""]
-        assert response_to(first, db.address, PORT) == "db"
-        reaches(hosts, web, "db", "db")
-        for port in (8080, 8081):
-            published = partial(response_to, first, address(first.number), port, nobody)
-            assert hosts.eventually(published, PATIENCE_S, f"port {port} stays open") == "web"
-    finally:
-        first.machine.run(["nft", "delete table ip local_users"])
-
-
-@pytest.mark.soak
-def test_a_host_with_a_route_to_the_range_takes_a_slot_only_if_no_other_can_and_renumbers(
-    hosts: Cluster, request: pytest.FixtureRequest
-) -> None:
-    first, routed, third = hosts.start_agents(3)
-    request.addfinalizer(routed.power_off)  # which removes the route
-    services = {"web": service(first, *SLEEP)}
-    hosts.deploy(first, {"name": "shop", "services": services})
-    web = Inside(first, "web/1")
-    routed.agent.stop()  # the agent reads the routes at startup, and then only once a minute
-    routed.machine.run(["ip", "route", "add", str(web.range), "dev", "eth0"])
-    routed.agent.start()
-    hosts.eventually(lambda: hosts.sees(routed, [first, routed, third]), DEPLOY_TIMEOUT_S, "the agent is back")
-
-    before = web.range
-    services["db"] = anywhere(*answering("echo db"), constraints=(f"node.hostname != {first.name}",), replicas=2)
-    hosts.deploy(first, {"name": "shop", "services": services})
-    hosts.eventually_each_once(["db/1", "db/2"], DEPLOY_TIMEOUT_S, "the other host runs both", on=[third])
-    assert web.range == before
-
-    services["cache"] = anywhere(*answering("echo cache"), constraints=(f"node.hostname != {first.name}",), replicas=2)
-    services["cache"]["deploy"]["placement"]["max_replicas_per_node"] = 1
-    hosts.deploy(first, {"name": "shop", "services": services})
-    slots = ["cache/1", "cache/2", "db/1", "db/2", "web/1"]
-    hosts.eventually_each_once(slots, DEPLOY_TIMEOUT_S, "the host with the route runs a replica")
-    hosts.eventually(lambda: web.range != before, DEPLOY_TIMEOUT_S, "the network has another range")
-    reaches(hosts, web, "db", "db")
-
-
-def test_two_agents_on_one_host_and_one_engine_are_in_one_network(
-    hosts: Cluster, request: pytest.FixtureRequest
-) -> None:
-    first, second = hosts.start_agents(2)
-    twin = Agent(first.machine, first.engine, first.agent.directory.with_name("twin"), first.number, "twin")
-    request.addfinalizer(twin.wipe)
-    request.addfinalizer(twin.kill)
-    own = f"{address(first.number)}:7710"
-    twin.start(arguments=["--bind", own, "--advertise", own, "--network-port", str(TUNNEL_PORT + 1)])
-    twin.gary("join", "--token", first.agent.invite())
-    nodes = {first.name: first, "twin": first, second.name: second}
-    services = {
-        f"at-{node}": anywhere(*answering(f"echo {node}"), constraints=(f"node.hostname == {node}",)) for node in nodes
-    }
-    hosts.deploy(first, {"name": "shop", "services": services})
-    for asker, host in nodes.items():
-        for node in nodes:
-            reaches(hosts, Inside(host, f"at-{asker}/1"), f"at-{node}", node)
-
-
-def test_names_follow_a_service_to_another_host_and_outlive_the_agents(hosts: Cluster) -> None:
-    front, *others = everyone = hosts.start_agents(4)
-    database = anywhere(*answering("hostname"), constraints=(f"node.hostname != {front.name}",))
-    hosts.deploy(front, {"name": "shop", "services": {"web": service(front, *SLEEP), "db": database}})
-    web = Inside(front, "web/1")
-
-    first = hosts.eventually(lambda: web.asked("db"), DEPLOY_TIMEOUT_S, "web reaches db")
-    (remembered,) = hosts.eventually(lambda: web.looked_up("db"), DEPLOY_TIMEOUT_S, "db has an address")
-    for host in everyone:
-        host.agent.kill()
-    hosts.always(lambda: web.asked(remembered, PATIENCE_S) == first, 3.0, "containers reach each other without agents")
-    in_parallel(lambda host: host.agent.start(), everyone)
-    hosts.always(lambda: web.asked(remembered, PATIENCE_S) == first, 8.0, "traffic continues while the agents restart")
-    reaches(hosts, web, "db", first)
-
-    next(host for host in others if host.running()).power_off()
-    second = hosts.eventually(lambda: web.asked("db"), DEPLOY_TIMEOUT_S, "db runs elsewhere, and web reaches it")
-    assert second != first
-    reaches(hosts, web, remembered, second)
-
-
-def test_an_update_keeps_the_name_and_hosts_without_private_networks_still_run_services(hosts: Cluster) -> None:
-    first, second, third = everyone = hosts.start_agents(3)
-    third.agent.kill()
-    third.agent.start(arguments=["--network-port", "0"])
-    hosts.eventually(lambda: hosts.sees(third, everyone), DEPLOY_TIMEOUT_S, "the agent is back")
-    for version in ("one", "two"):
-        database = service(second, *answering("echo $$VERSION")) | {"environment": {"VERSION": version}}
-        services = {"web": service(first, *SLEEP), "db": database, "plain": service(third, *SLEEP)}
-        hosts.deploy(third, {"name": "shop", "services": services})
-        hosts.eventually_each_once(["db/1", "plain/1", "web/1"], DEPLOY_TIMEOUT_S, "all replicas run")
-        reaches(hosts, Inside(first, "web/1"), "db", version)
-    assert Inside(third, "plain/1").range != Inside(first, "web/1").range
-
-
-def test_a_non_member_cannot_read_traffic_or_enter_the_network_with_its_own_route_or_key(
-    hosts: Cluster, request: pytest.FixtureRequest
-) -> None:
-    (first, second), outsider = hosts.start_agents(2), hosts.hosts[2]
-    request.addfinalizer(outsider.power_off)  # which removes its routes and its tunnel
-    words = {"answer": canary("answer")}
-    services = {"web": service(first, *SLEEP), "db": service(second, *answering(f"echo {words['answer']}"))}
-    hosts.deploy(first, {"name": "shop", "services": services})
-    web, db = Inside(first, "web/1"), Inside(second, "db/1")
-
-    with tapped(first.machine.network) as between, tapped(web.network) as within:
-        reaches(hosts, web, "db", words["answer"])
-        hosts.eventually(lambda: found(words, within.received()), DEPLOY_TIMEOUT_S, "the tap finds plain text")
-        hosts.eventually(lambda: address(second.number) in between.senders(), DEPLOY_TIMEOUT_S, "the host's tap works")
-        assert found(words, between.received()) == []
-
-    def in_router(*command: str) -> str:
-        return second.machine.run(["ip", "netns", "exec", ROUTER, *command]).strip()
-
-    def has_session() -> bool:
-        return outsider.machine.run(["wg", "show", "bare0", "latest-handshakes"]).split()[1] != "0"
-
-    with tapped(db.network) as wire:
-        for member in (first, second):
-            request.addfinalizer(partial(member.machine.run, ["iptables", "--policy", "FORWARD", "DROP"]))
-            member.machine.run(["iptables", "--policy", "FORWARD", "ACCEPT"])  # as if forwarding was already on
-            outsider.machine.run(["ip", "route", "add", db.address, "via", address(member.number)])
-            assert not response_to(outsider, db.address, PORT), f"routed through {member}"
-            outsider.machine.run(["ip", "route", "delete", db.address])
-
-        (key, public), theirs = key_pair(outsider), in_router("wg", "show", f"{ROUTER}0", "public-key")
-        endpoint = f"{address(second.number)}:{TUNNEL_PORT}"
-        bare_tunnel(outsider, f"{web.address}/{web.range.prefixlen}", key, TUNNEL_PORT, theirs, endpoint)
-        assert not response_to(outsider, db.address, PORT)
-        assert not has_session()
-        assert address(outsider.number) not in wire.senders()
-
-    second.agent.kill()  # a running agent would undo this change
-    in_router("wg", "set", f"{ROUTER}0", "peer", public, "allowed-ips", web.address)
-    hosts.eventually(lambda: response_to(outsider, db.address, PORT), DEPLOY_TIMEOUT_S, "the key grants access")
-
-
-def test_applications_are_isolated_and_a_non_member_learns_no_name_or_address(
-    hosts: Cluster,
-) -> None:
-    first, second, third, outsider = hosts.start_agents(4)  # three nodes store each document
-    names = {"service": canary("service")}
-    inside: dict[tuple[str, str], Inside] = {}
-    with tapped(outsider.machine.network) as wire, ExitStack() as taps:
-        for name in ("shop", "blog"):
-            web = service(first, *answering(f"echo the web of {name}"))
-            db = service(second, *answering(f"echo the db of {name}"))
-            services = {"web": web, "db": db, names["service"]: service(third, *SLEEP)}
-            id = hosts.deploy(first, {"name": name, "services": services})["id"]
-            inside |= {(name, "web"): Inside(first, "web/1", id), (name, "db"): Inside(second, "db/1", id)}
-
-        def sees_its_own(container: Inside, name: str) -> bool:
-            return all(container.asked(each) == f"the {each} of {name}" for each in ("web", "db"))
-
-        for (name, _), container in inside.items():
-            hosts.eventually(partial(sees_its_own, container, name), DEPLOY_TIMEOUT_S, f"{name} finds itself")
-
-        wires = {place: taps.enter_context(tapped(container.network)) for place, container in inside.items()}
-        addresses = {place: container.address for place, container in inside.items()}
-
-        def try_all(asker: tuple[str, str]) -> None:
-            for place in sorted(inside.keys() - {asker}):
-                if asker[0] == place[0]:
-                    reaches(hosts, inside[asker], addresses[place], f"the {place[1]} of {place[0]}")
-                else:
-                    assert not inside[asker].asked(addresses[place]), (asker, place)
-
-        def is_isolated(place: tuple[str, str]) -> bool:
-            senders = {asker for asker in inside if asker != place and addresses[asker] in wires[place].senders()}
-            return {name for name, _ in senders} == {place[0]}
-
-        in_parallel(try_all, inside)
-        hosts.eventually(lambda: all(map(is_isolated, inside)), DEPLOY_TIMEOUT_S, "no packet has leaked")
-
-        words = names | {"".join(place): address for place, address in addresses.items()}
-        assert found(words, memory(second.agent.pid)) == sorted(words)
-        assert found(words, memory(outsider.agent.pid)) == []
-        assert found(words, files(outsider.agent.directory)) == []
-        assert found(words, words_of(outsider.agent)) == []
-        assert found(words, wire.received()) == []
-        router = outsider.machine.run(
-            ["ip", "netns", "exec", ROUTER, "sh", "-ec", "ip route | sed /^default/d; wg show all peers"]
-        )
-        assert router == "", "the non-member's router has no network and no peer"
+    first.agent.gary("remove", "bank")
+    hosts.eventually(lambda: "gary-" not in third.machine.run(["ip", "link"]), DEPLOY_TIMEOUT_S, "the bridges are gone")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from functools import partial
 
 import pytest
@@ -12,20 +11,17 @@ from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, in_parallel, power_off
 from tests.engines.networked import (
     DEPLOY_TIMEOUT_S,
-    PORT,
     ROUTER,
     Inside,
     answering,
     anywhere,
-    asking,
     service,
 )
 from tests.engines.requirement import postgresql
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 REPAIR_TIMEOUT_S = 60.0 + DEPLOY_TIMEOUT_S
-EXPECTED = "has it from the database"
 POSTGRESQL = "postgresql:gary"
 OPEN = "select pid from pg_stat_activity where application_name = 'pgbench' order by pid"
 DONE = "select count(*) from pgbench_history"
@@ -35,50 +31,6 @@ exec postgres -D /tmp/db -c listen_addresses='*' -c unix_socket_directories=/tmp
 """
 
 
-@pytest.mark.soak
-def test_a_chain_of_services_recovers_when_the_middle_one_loses_its_host_or_is_cut_off(hosts: Cluster) -> None:
-    """Prints the number of failed requests, which depends on the machine's load. ``pytest -rP`` shows it."""
-    everyone = hosts.start_agents(5)
-    web, db, *others = everyone
-    elsewhere = tuple(f"node.hostname != {host.name}" for host in (web, db))
-    relay = answering(f"echo $$(hostname) has it from $$(timeout 1 nc -w 1 db {PORT} </dev/null)")
-    services = {
-        "web": service(web, *asking("api")),
-        "api": anywhere(*relay, constraints=elsewhere),
-        "db": service(db, *answering("echo the database")),
-    }
-    hosts.deploy(web, {"name": "shop", "services": services})
-
-    def home(left: Sequence[Host]) -> Host:
-        (found,) = [host for host in left if "api/1" in hosts.running([host])[host.name]]
-        return found
-
-    asker = Inside(web, "web/1")
-
-    def is_served(since: int) -> bool:
-        return asker.answers(EXPECTED, since).good >= 10
-
-    hosts.eventually(lambda: is_served(0), DEPLOY_TIMEOUT_S, "web reaches db through api")
-
-    def recovers(what: str, happen: Callable[[], None], left: Sequence[Host]) -> None:
-        begin = asker.asked_so_far()
-        hosts.eventually(lambda: is_served(begin), DEPLOY_TIMEOUT_S, "requests flow")
-        happen()
-        hosts.eventually_each_once(["api/1"], DEPLOY_TIMEOUT_S, f"{what}: api runs once", on=left)
-        since = asker.asked_so_far()
-        hosts.eventually(lambda: is_served(since), DEPLOY_TIMEOUT_S, f"{what}: web reaches db through it")
-        log = asker.answers(EXPECTED, begin)
-        print(f"{what}: {log.failed} of {log.failed + log.good} failed, no answer for {log.outage_s:.1f} s")
-
-    killed = home(others)
-    others.remove(killed)
-    recovers("host killed", killed.power_off, others)
-    cut_off = home(others)
-    recovers("host cut off", lambda: hosts.divide([cut_off]), [host for host in others if host is not cut_off])
-    recovers("partition healed", hosts.unite, others)
-
-
-@pytest.mark.soak
 def test_connections_outlive_agents_and_dns_recovers_from_engine_restarts_and_a_flushed_firewall(
     hosts: Cluster,
 ) -> None:
@@ -142,7 +94,6 @@ def test_connections_outlive_agents_and_dns_recovers_from_engine_restarts_and_a_
     hosts.eventually(lambda: is_answered(other), REPAIR_TIMEOUT_S, "the router's firewall is repaired")
 
 
-@pytest.mark.soak
 def test_twenty_replicas_that_fail_over_to_one_host_are_all_reached_by_name(hosts: Cluster) -> None:
     last, *others = hosts.start_agents(3)
     services = {"client": service(last, *SLEEP), "web": anywhere(*answering("hostname"), replicas=20)}

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import json
-import os
 import time
 from collections.abc import Iterator, Mapping
 from itertools import product
@@ -22,7 +20,7 @@ from tests.engines.applications import SLEEP, application
 from tests.engines.canaries import canary, found
 from tests.engines.engines import IMAGE, request
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, in_parallel
-from tests.engines.planted import EXTERNAL, PLACES, SECRETS, piped, plant, read_inside
+from tests.engines.planted import EXTERNAL, PLACES, SECRETS, host_data, piped, plant, read_inside
 from tests.routes import ROUTES
 
 READ_ONLY = {
@@ -129,33 +127,13 @@ def route_responses(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
             yield f"{route.method} {path} {how}", answer
 
 
-def host_data(host: Host, since_s: float) -> Iterator[tuple[str, bytes]]:
-    engine = host.engine
-    inspected = [engine.ask("GET", f"/containers/{each.id}/json") for each in engine.containers(running=False)]
-    yield "inspection", json.dumps(inspected).encode()
-    yield "engine's events", request(engine.socket, "GET", f"/events?since={since_s:.0f}&until={int(time.time())}")[1]
-    yield "events", host.agent.read("/v1/events")
-    yield "metrics", host.agent.read("/metrics")
-    for process in (each for each in engine.proc.iterdir() if each.name.isdigit()):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
-            yield f"process {process.name}", (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
-    yield "engine's disk", b"\n".join(written_since(engine.log.parent, since_s))
-
-
-def written_since(directory: Path, since_s: float) -> Iterator[bytes]:
-    for parent, _, names in os.walk(directory):
-        for path in (Path(parent, name) for name in names):
-            with contextlib.suppress(FileNotFoundError):  # The file was removed with its container.
-                if not path.is_symlink() and path.is_file() and path.stat().st_ctime >= since_s:
-                    yield path.read_bytes()
-
-
 def with_digests(words: Mapping[str, str]) -> dict[str, str]:
     """Add the secrets' hashes to the canaries, because a short secret can be guessed from its hash."""
     secret = {where: word for where, word in words.items() if where.endswith(SECRETS)}
     return {**words, **{f"hash of {where}": hashlib.sha256(w.encode()).hexdigest()[:12] for where, w in secret.items()}}
 
 
+@pytest.mark.soak
 @pytest.mark.engine
 def test_no_secret_leaks_into_a_command_route_log_event_metric_process_or_engine(hosts: Cluster) -> None:
     since_s = time.time()

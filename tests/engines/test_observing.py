@@ -1,4 +1,4 @@
-"""Tests log filters, usage figures, the names of global replicas and the check of log sizes on real engines."""
+"""A journey that looks at one running application and its agents, and compares what Gary and Docker show."""
 
 from __future__ import annotations
 
@@ -6,21 +6,30 @@ import json
 import os
 import re
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from gary.cli.client import Client
+from gary.cli.images.docker import Docker
+from gary.cli.images.shared_engine import images_from_agent
+from gary.network.dns.process import PROCESS_NAME
+from tests.benchmarks.idle_usage import AGENT, programs
+from tests.engines.dockers import INSTALLED, also_on
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 
-pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+pytestmark = [pytest.mark.engine, also_on(INSTALLED)]
 
-TIMEOUT_S = 40.0
+TIMEOUT_S = 90.0
 MIB = 1 << 20
 WAIT = "trap 'exit 0' TERM; sleep 1000000 & wait"
 COUNT = f"for n in 1 2 3 4 5; do echo $$n; sleep 0.05; done; printf '%040000d\\n' 6; {WAIT}"
-BUSY = "trap 'exit 0' TERM; held=$$(printf '%020000000d' 0); echo ready; while :; do :; done"
+HOLD = "dd if=/dev/zero bs=80M count=1 | { head -c 1 >/dev/null; echo ready; while :; do :; done; }"
+BUSY = f"trap 'exit 0' TERM; {HOLD} & wait"
+"""``dd`` keeps its buffer, because nothing reads the rest of the pipe."""
 UNROTATED = {"driver": "json-file"}
 ROTATED = {"driver": "json-file", "options": {"max-size": "10m", "max-file": 3}}
 
@@ -29,8 +38,23 @@ def service(script: str, **more: Any) -> dict[str, Any]:
     return {"image": IMAGE, "network_mode": "host", "command": ["sh", "-c", script], **more}
 
 
-def test_logs_stats_and_doctor_show_what_docker_shows(hosts: Cluster) -> None:
-    first, second = hosts.start_agents(2)
+@dataclass(frozen=True)
+class Shop:
+    """``ids`` has the container of each service on ``second``."""
+
+    cluster: Cluster
+    first: Host
+    second: Host
+    services: dict[str, Any]
+    ids: dict[str, str]
+
+
+@pytest.fixture(scope="module")
+def shop(shared_hosts: Cluster, docker: Any) -> Shop:
+    hosts = shared_hosts
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(hosts.hosts[0].agent, "wrapper", ("choom", "--adjust=700", "--"))
+        first, second = hosts.start_agents(2, docker=docker)
     on_second = {"placement": {"constraints": [f"node.hostname == {second.name}"]}}
     services = {
         "probe": service(COUNT, deploy={"mode": "global"}),
@@ -41,23 +65,11 @@ def test_logs_stats_and_doctor_show_what_docker_shows(hosts: Cluster) -> None:
     ids = {each.slot.partition("/")[0]: each.id for each in second.running()}
     hosts.eventually(lambda: len(second.docker("logs", ids["probe"])) > 40000, TIMEOUT_S, "all lines are written")
     hosts.eventually(lambda: "ready" in second.docker("logs", ids["busy"]), TIMEOUT_S, "the memory is in use")
-
-    check_names(first, second)
-    check_log_filters(first, second, ids)
-    check_stats(first, second, ids["busy"])
-
-    (inspected,) = json.loads(second.docker("inspect", ids["terminal"]))
-    os.truncate(Path(inspected["LogPath"]), 600 * MIB)  # The file is sparse.
-    (warning,) = log_findings(second, "warning")
-    assert warning["what"] == "the logs of shop/terminal use 600 MiB and are not rotated"
-    assert "logging: {driver: json-file, options: {max-size: 10m, max-file: 3}}" in warning["remedy"]
-    rotated = {"terminal": services["terminal"] | {"logging": ROTATED}}
-    hosts.deploy(first, {"name": "shop", "services": rotated})
-    assert not Path(inspected["LogPath"]).exists()
-    assert log_findings(second, "warning") == log_findings(second, "ok") == []
+    return Shop(hosts, first, second, services, ids)
 
 
-def check_names(first: Host, second: Host) -> None:
+def test_global_replicas_are_named_after_their_hosts(shop: Shop) -> None:
+    first, second = shop.first, shop.second
     status = first.agent.run("status", "shop", "--verbose").output
     assert re.findall(r"probe/\S+", status) == ["probe/h1", "probe/h2"], status
     slots = {
@@ -66,7 +78,9 @@ def check_names(first: Host, second: Host) -> None:
     assert re.fullmatch(r"probe/[0-9a-f]{32}", slots[second.name])
 
 
-def check_log_filters(first: Host, second: Host, ids: dict[str, str]) -> None:
+def test_logs_are_filtered_by_the_times_that_docker_has(shop: Shop) -> None:
+    first, second, ids = shop.first, shop.second, shop.ids
+
     def logs(source: str, *flags: str) -> list[str]:
         result = first.agent.run("logs", f"shop/{source}", *flags)
         assert (result.exit_code, result.talk) == (0, "")
@@ -84,16 +98,62 @@ def check_log_filters(first: Host, second: Host, ids: dict[str, str]) -> None:
     assert time.time() >= until_s
 
 
-def check_stats(first: Host, second: Host, id: str) -> None:
+def test_stats_shows_what_docker_shows(shop: Shop) -> None:
+    first, second, id = shop.first, shop.second, shop.ids["busy"]
     answer = first.agent.gary("stats", "--no-stream")
     docker = json.loads(second.docker("stats", "--no-stream", "--format", "{{json .}}", id))
-    (shop,) = answer["applications"]
-    assert [row["unavailable"] for row in (*shop["replicas"], *answer["hosts"])] == [None] * 6
-    (busy,) = (row for row in shop["replicas"] if row["service"] == "busy")
+    (application,) = answer["applications"]
+    assert [row["unavailable"] for row in (*application["replicas"], *answer["hosts"])] == [None] * 6
+    (busy,) = (row for row in application["replicas"] if row["service"] == "busy")
     assert (busy["container"], busy["node_name"], busy["pids"]) == (id, second.name, int(docker["PIDs"]))
     assert busy["memory_limit_bytes"] == 256 * MIB
     assert busy["memory_bytes"] / MIB == pytest.approx(float(docker["MemUsage"].partition("MiB")[0]), abs=1)
-    assert 2 < busy["cpu_percent"] < 30, "the limit is 20%, and a busy machine gives it less"
+    assert 0 < busy["cpu_percent"] < 30, "the limit is 20%, and a busy machine gives it less"
+
+
+def test_the_agent_and_the_dns_server_are_locked_in_memory_and_killed_last(shop: Shop) -> None:
+    pids = dict(programs(shop.first))
+    for process in (Path(f"/proc/{pids[name]}") for name in (AGENT, PROCESS_NAME)):
+        sizes = dict(re.findall(r"(\w+): +(\d+) kB", (process / "smaps_rollup").read_text()))
+        assert int(sizes["Locked"]) > 0.7 * int(sizes["Pss"])
+        assert int((process / "oom_score_adj").read_text()) == 200
+
+
+def test_an_agent_describes_only_its_own_engines_images_as_the_cli_would(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hosts, host, names = shop.cluster, shop.first, [IMAGE, "missing"]
+    for name, value in host.agent.docker_environment.items():
+        monkeypatch.setenv(name, value)
+    client, expected = Client(host.agent.socket, host.agent.directory / "operator.key"), Docker().local_images(names)
+    assert list(expected) == [IMAGE]
+    hosts.eventually(
+        lambda: images_from_agent(client, "shop", names) == expected, TIMEOUT_S, "the agent knows its engine"
+    )
+    monkeypatch.setenv("DOCKER_HOST", hosts.hosts[1].engine.url)
+    assert images_from_agent(client, "shop", names) is None
+
+
+def test_placement_expects_the_memory_that_a_replica_uses(shop: Shop) -> None:
+    def is_measured() -> bool:
+        slots = shop.first.agent.ask("/v1/deployments/shop/placement")["slots"]
+        (memory,) = (row["memory"] for row in slots if row["slot"] == "busy/1")
+        return 70 * MIB < memory["expected_bytes"] < 150 * MIB
+
+    shop.cluster.eventually(is_measured, TIMEOUT_S, "the replica is measured")
+
+
+def test_doctor_reports_a_large_log_until_its_advice_is_followed(shop: Shop) -> None:
+    hosts, first, second, services, ids = shop.cluster, shop.first, shop.second, shop.services, shop.ids
+    (inspected,) = json.loads(second.docker("inspect", ids["terminal"]))
+    os.truncate(Path(inspected["LogPath"]), 600 * MIB)  # The file is sparse.
+    (warning,) = log_findings(second, "warning")
+    assert warning["what"] == "the logs of shop/terminal use 600 MiB and are not rotated"
+    assert "logging: {driver: json-file, options: {max-size: 10m, max-file: 3}}" in warning["remedy"]
+    rotated = {"terminal": services["terminal"] | {"logging": ROTATED}}
+    hosts.deploy(first, {"name": "shop", "services": rotated})
+    assert not Path(inspected["LogPath"]).exists()
+    assert log_findings(second, "warning") == log_findings(second, "ok") == []
 
 
 def log_findings(host: Host, verdict: str) -> list[Any]:

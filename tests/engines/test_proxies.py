@@ -1,6 +1,6 @@
-"""The guide to HTTPS with real Traefik, Pebble, nginx and Prometheus. h1 to h3 are the cluster, and h4 the internet.
+"""A journey through the guide to HTTPS, with real Traefik, Pebble, nginx and Prometheus.
 
-The hosts decline all host access.
+h1 to h3 are the cluster, and h4 is the internet. The hosts decline all host access.
 """
 
 from __future__ import annotations
@@ -93,17 +93,14 @@ class Sites:
 
 
 @pytest.fixture(scope="module")
-def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sites]:
+def sites(shared_hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sites]:
     tools, directory = proxy_tools(), tmp_path_factory.mktemp("https")
     require_btrfs()
-    if engines.is_used:
-        engines.reset()
-    engines.is_used = True
     policy = ["--decline", "all", "--allow-resource", f"address:{ADDRESS}", "--bind-dir", str(tools)]
     policy += ["--bind-dir", str(tmp_path_factory.getbasetemp())]  # It has Pebble's certificate.
-    hosts, client = engines.start_agents(3, arguments=policy), engines.hosts[3]
+    hosts, client = shared_hosts.start_agents(3, arguments=policy), shared_hosts.hosts[3]
     load_nginx(hosts, directory)
-    with acme_server(engines, client, ADDRESS, directory) as acme:
+    with acme_server(shared_hosts, client, ADDRESS, directory) as acme:
         edge = yaml.safe_load(hosts[0].agent.run("https", "--print", "--address", ADDRESS).output)
         traefik = edge["services"]["traefik"]
         traefik |= {"image": "nginx", "stop_signal": "TERM"}  # That image has a C library.
@@ -113,8 +110,8 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
             f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}",
             "--accesslog.addinternals",
         ]
-        engines.deploy(hosts[0], edge)
-        sites = Sites(engines, hosts, client, acme)
+        shared_hosts.deploy(hosts[0], edge)
+        sites = Sites(shared_hosts, hosts, client, acme)
         sites.deploy("blog", "blog")
         sites.deploy("cart", "cart")
         sites.deploy("shop", "one")
@@ -122,8 +119,6 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         sites.wait_for("blog", "blog")
         sites.wait_for("cart", "cart")
         yield sites
-    engines.reset()
-    engines.is_used = False
 
 
 def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_address(sites: Sites) -> None:
@@ -233,6 +228,7 @@ def test_a_rolling_update_that_changes_the_router_fails_no_request(sites: Sites)
     assert answers - {"one", "two", "blog", "news"} == {"three"}
 
 
+@pytest.mark.soak
 def test_routes_outlive_the_agent_and_the_sockets_server_and_new_ones_appear(sites: Sites) -> None:
     host = sites.proxy_host
     before = [each for each in sites.cluster.placed([host]) if each.slot == "traefik/1"]
@@ -291,6 +287,7 @@ def fetch(sites: Sites, host: Host, port: int, path: str) -> str:
             return repr(error)
 
 
+@pytest.mark.soak
 def test_nginx_reaches_a_service_by_name_and_prometheus_scrapes_every_replica(sites: Sites, tmp_path: Path) -> None:
     first = sites.hosts[0]
     for name in ("shop", "blog"):
@@ -358,6 +355,7 @@ def test_the_sites_hosts_see_the_certificate_that_the_proxy_presents(sites):
     sites.seconds_until(is_seen, "the certificate is checked")
 
 
+@pytest.mark.soak
 def test_the_sites_return_at_the_same_address_with_the_same_certificates_after_the_proxys_host_dies(
     sites: Sites,
 ) -> None:

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from tests.engines.dockers import DEFAULT
+from tests.engines.dockers import DEFAULT, INSTALLED, Docker, also_on
 from tests.engines.floating import Visitor, holders, the_holder, visitor, web
 from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.requirement import require_engines
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 SLOW_TO_EXIT = """
 mkdir /www; echo served > /www/index.html
@@ -24,9 +24,11 @@ while :; do sleep 60 & wait; done
 
 
 @pytest.fixture
-def site() -> Iterator[tuple[Cluster, Visitor]]:
+def site(docker: Docker) -> Iterator[tuple[Cluster, Visitor]]:
     require_engines()
     with cluster(2, is_socket_activated=True) as hosts, visitor(hosts) as client:
+        for host in hosts.hosts if docker != DEFAULT else ():
+            host.engine.reinstall(docker)
         yield hosts, client
 
 
@@ -36,7 +38,7 @@ def deploy(hosts: Cluster, **keys: object) -> Host:
     return the_holder(hosts, two)
 
 
-@pytest.mark.old_docker
+@also_on(INSTALLED)
 def test_the_address_leaves_a_stopping_container_without_waiting_for_its_engine(site: tuple[Cluster, Visitor]) -> None:
     hosts, client = site
     holder = deploy(hosts, command=["sh", "-c", SLOW_TO_EXIT], stop_signal="SIGTERM", stop_grace_period="6s")
@@ -49,7 +51,6 @@ def test_the_address_leaves_a_stopping_container_without_waiting_for_its_engine(
     assert len(hosts.placed([holder])) == 1
 
 
-@pytest.mark.soak
 def test_nothing_moves_or_restarts_with_live_restore(site: tuple[Cluster, Visitor]) -> None:
     hosts, client = site
     for host in hosts.hosts:

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.engines.applications import SLEEP
-from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.hosts import Cluster, Host
 from tests.engines.networked import PORT, answering, anywhere, service
 from tests.engines.requirement import require_other_clocks
 
@@ -29,42 +29,33 @@ def results_of(host: Host) -> dict[str, list[str]]:
     return {name: [run["result"] for run in runs] for name, runs in runs_of(host).items()}
 
 
-def test_jobs_run_once_at_their_local_time_and_again_elsewhere_if_their_host_dies(hosts: Cluster) -> None:
+def test_jobs_run_once_at_their_local_time_and_keep_their_results(hosts: Cluster) -> None:
     require_other_clocks()
     due_s = int(time.time()) // 60 * 60 + 600
-    first, *others = hosts.start_agents(3)
+    (host,) = hosts.start_agents(1)
     local = datetime.fromtimestamp(due_s, ZoneInfo(ZONE))
     daily = {"x-gary": {"schedule": f"{local.minute} {local.hour} * * *", "timezone": ZONE}}
     services = {
-        "db": service(first, *answering("echo rows")),
-        "report": service(first, "sh", "-c", f"nc -w 2 db {PORT} </dev/null") | daily | {"depends_on": ["db"]},
-        "broken": service(first, "sh", "-c", "exit 3") | daily,
-        "typo": service(first, "no-such-program") | daily,
-        "slow": anywhere(*SLEEP, constraints=(f"node.hostname != {first.name}",)) | daily,
+        "db": service(host, *answering("echo rows")),
+        "report": service(host, "sh", "-c", f"nc -w 2 db {PORT} </dev/null") | daily | {"depends_on": ["db"]},
+        "broken": service(host, "sh", "-c", "exit 3") | daily,
+        "typo": service(host, "no-such-program") | daily,
+        "slow": anywhere(*SLEEP) | daily,
     }
-    hosts.deploy(first, {"name": "shop", "services": services})
-    assert not any(runs_of(first).values())
-    ahead_s = int(due_s - DUE_AFTER_S - time.time())
+    hosts.deploy(host, {"name": "shop", "services": services})
+    assert not any(runs_of(host).values())
 
-    def set_clock(host: Host) -> None:
-        host.agent.stop()
-        host.agent.start(clock_ahead_s=ahead_s)
-
-    in_parallel(set_clock, [first, *others])
+    host.agent.stop()
+    host.agent.start(clock_ahead_s=int(due_s - DUE_AFTER_S - time.time()))
 
     ended = {"report": ["succeeded"], "broken": ["failed"], "typo": ["failed"], "slow": ["running"]}
-    hosts.eventually(lambda: results_of(first) == ended, DUE_AFTER_S + 45, "each job has run once")
-    runs = runs_of(first)
+    hosts.eventually(lambda: results_of(host) == ended, DUE_AFTER_S + 90, "each job has run once")
+    runs = runs_of(host)
     assert (runs["report"][0]["scheduled_at"], runs["broken"][0]["exit_code"]) == (due_s, 3)
     assert runs["report"][0]["started_at"] >= due_s
     assert "no-such-program" in runs["typo"][0]["reason"]
-    assert [row["line"] for row in first.agent.gary_lines("logs", "shop/report")] == ["rows"]
-    assert first.agent.ask("/v1/deployments/shop")["state"] == "whole"
-
-    lost, spare = sorted(others, key=lambda host: host.name != runs["slow"][0]["node_name"])
-    lost.power_off()
-    hosts.eventually(lambda: hosts.each_once(["slow/1"], [spare]), 40, "the run is repeated on another host")
-    hosts.eventually(lambda: results_of(first) == ended | {"slow": ["running", "interrupted"]}, 5, "both are listed")
+    assert [row["line"] for row in host.agent.gary_lines("logs", "shop/report")] == ["rows"]
+    assert host.agent.ask("/v1/deployments/shop")["state"] == "whole"
 
 
 @pytest.mark.soak

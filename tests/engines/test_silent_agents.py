@@ -10,7 +10,7 @@ from tests.engines.floating import PORT, visitor, web
 from tests.engines.hosts import Cluster
 from tests.engines.namespaces import address
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 
 def test_the_only_replica_stays_a_target_after_its_node_is_declared_dead(hosts: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""Tests ``gary --host`` with a real ``ssh`` and ``sshd``, from a host that has an engine but no agent."""
+"""A journey of ``gary --host`` with a real ``ssh`` and ``sshd``, from a host that has an engine but no agent."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.engines.namespaces import address, run
 from tests.engines.releases import PRESENT
 from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
-from tests.engines.test_from_compose import compose, service, shop, under_compose, write
+from tests.engines.compose_projects import compose, service, shop, under_compose, write
 
 pytestmark = pytest.mark.engine
 
@@ -133,14 +133,11 @@ class Terminal:
 
 
 @pytest.fixture(scope="module")
-def shared(engines: Cluster) -> Iterator[Scene]:
-    if engines.is_used:
-        engines.reset()
-    engines.is_used = True
-    first, second, bare, laptop, *_ = engines.hosts
+def shared(shared_hosts: Cluster) -> Iterator[Scene]:
+    first, second, bare, laptop, *_ = shared_hosts.hosts
     with ssh_user() as ssh, tempfile.TemporaryDirectory() as home, contextlib.ExitStack() as servers:
         Path(home, "tmp").mkdir()
-        engines.start_agents(2)
+        shared_hosts.start_agents(2)
         # The first host has its socket at the standard path, and only root may open it.
         first.machine.run(["sh", "-ec", f"mkdir -p /run/gary; ln -sf {first.agent.directory}/agent.sock {SOCKET}"])
         servers.callback(first.machine.run, ["rm", "-r", "/run/gary"])
@@ -148,9 +145,7 @@ def shared(engines: Cluster) -> Iterator[Scene]:
             servers.enter_context(ssh.serving(host, settings="KexAlgorithms curve25519-sha256"))
         servers.enter_context(ssh.serving(first, NO_FORWARDING_PORT, "AllowStreamLocalForwarding no"))
         servers.enter_context(ssh.serving(first, NO_COMMANDS_PORT, "DisableForwarding yes\nForceCommand /bin/false"))
-        yield Scene(engines, ssh, Path(home), first, second, bare, laptop, frozenset(laptop.machine.processes()))
-    engines.reset()
-    engines.is_used = False
+        yield Scene(shared_hosts, ssh, Path(home), first, second, bare, laptop, frozenset(laptop.machine.processes()))
 
 
 @pytest.fixture
@@ -226,6 +221,7 @@ def test_a_failure_to_connect_names_its_cause_and_a_fix(
     assert [text for text in expected if text not in done.talk] == [], done.talk
 
 
+@pytest.mark.soak
 def test_a_server_that_forwards_no_socket_is_used_through_commands(scene: Scene) -> None:
     host, text = ("-H", f"ssh://h1:{NO_FORWARDING_PORT}"), "x" * 1_000_000
     web = {"image": IMAGE, "command": ["sleep", "100000"], "stop_signal": "KILL"}
@@ -317,6 +313,7 @@ def test_ssh_survives_ctrl_c_but_not_the_command(scene: Scene) -> None:
         scene.eventually_clean()
 
 
+@pytest.mark.soak
 def test_the_users_control_master_is_used_and_left_as_it_was(scene: Scene) -> None:
     sharing = (
         f"ControlMaster auto\nControlPersist 60\nControlPath {scene.home}/master-%n\nLocalForward 8022 localhost:22"

@@ -117,8 +117,9 @@ def without_packets(switch: Switch, machine: Machine, how: str) -> Iterator[None
         machine.run(["ip", "link", "set", "eth0", "up"])
 
 
-@pytest.mark.parametrize("senders", [2, pytest.param(1, marks=pytest.mark.soak)])
-@pytest.mark.parametrize("how", ["dropped", pytest.param("no route", marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("senders", [2, 1])
+@pytest.mark.parametrize("how", ["dropped", "no route"])
 async def test_frames_sent_in_a_gap_arrive_soon_after_it(
     network: tuple[Switch, list[Machine]], how: str, senders: int
 ) -> None:

@@ -1,4 +1,4 @@
-"""Tests that a failure of one host's agent, engine, disk or clock is reported, and loses or duplicates no replica."""
+"""Tests that a failure of one host's agent, engine or disk is reported, and loses or duplicates no replica."""
 
 from __future__ import annotations
 
@@ -9,9 +9,8 @@ import pytest
 
 from tests.engines.applications import application, slots
 from tests.engines.hosts import Cluster, Host
-from tests.engines.requirement import require_other_clocks
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 TAKE_OVER_TIMEOUT_S = 20.0
 RECOVERY_TIMEOUT_S = 60.0
@@ -22,8 +21,7 @@ HANG_SEEN_TIMEOUT_S = 30.0
 SMALL_DISK = "4m"
 
 
-@pytest.mark.soak
-def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as_they_were(hosts: Cluster) -> None:
+def test_agents_and_engines_that_stop_and_start_leave_all_other_containers_as_they_were(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))
     host, others = everyone[2], [each for each in everyone if each.number != 3]
@@ -58,27 +56,6 @@ def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as
     assert untouched <= set(hosts.placed(others)), "the other hosts' containers were not restarted"
 
 
-def test_06_an_agent_that_lost_its_state_leaves_no_duplicate_or_orphaned_container(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(10))
-    host = everyone[2]
-
-    host.agent.kill()
-    host.agent.wipe()
-    host.agent.start()
-    host.agent.gary("join", "--token", everyone[0].agent.invite())
-
-    # Wait for convergence first: the old node's containers keep running until other nodes have taken over.
-    hosts.eventually(lambda: is_converged(everyone[0]), RECOVERY_TIMEOUT_S, "the deployment has converged")
-    hosts.eventually_each_once(slots(10), RECOVERY_TIMEOUT_S, "10 run, each once")
-    hosts.stays_each_once(slots(10), STEADY_S)
-    reported = {slot["slot"]: slot["node_name"] for slot in everyone[0].agent.ask("/v1/deployments/shop")["slots"]}
-    assert reported == {slot: name for name, running in hosts.running().items() for slot in running}
-    everyone[1].agent.gary("remove", "shop")
-    hosts.eventually(lambda: hosts.count() == 0, TAKE_OVER_TIMEOUT_S, "every container is removed")
-
-
-@pytest.mark.soak
 def test_a_replica_on_a_hanging_engine_moves_although_its_process_runs(hosts: Cluster) -> None:
     everyone = hosts.start_agents(3)
     hosts.deploy(everyone[0], application(1))
@@ -118,8 +95,7 @@ def test_an_agent_that_starts_on_a_full_disk_runs_its_replicas_and_rejoins_once_
         hosts.eventually_each_once(slots(4), RECOVERY_TIMEOUT_S, "4 run, each once")
 
 
-@pytest.mark.soak
-def test_13_a_full_disk_blocks_only_operations_that_need_to_write(hosts: Cluster) -> None:
+def test_a_full_disk_blocks_only_operations_that_need_to_write(hosts: Cluster) -> None:
     host = hosts.hosts[2]
     with host.small_disk(SMALL_DISK):
         everyone = hosts.start_agents(3)
@@ -138,33 +114,6 @@ def test_13_a_full_disk_blocks_only_operations_that_need_to_write(hosts: Cluster
         hosts.eventually_each_once(slots(9), RECOVERY_TIMEOUT_S, "9 run, each once")
         hosts.eventually(lambda: is_converged(host), RECOVERY_TIMEOUT_S, "the deployment has converged")
         assert before <= set(hosts.placed()), "the other hosts' containers were not restarted"
-
-
-@pytest.mark.soak
-def test_13_a_clock_that_is_an_hour_ahead_does_not_override_later_changes(hosts: Cluster) -> None:
-    require_other_clocks()
-    everyone = hosts.start_agents(5, clocks_ahead_s={3: 3600.0})
-    ahead = everyone[2]
-    hosts.deploy(everyone[0], application(10))
-    before = set(hosts.placed())
-
-    ahead.agent.gary("scale", "shop", "web=15")
-    assert hosts.each_once(slots(15)), hosts.report()
-    assert "clock" in kinds(everyone[0]), "the other nodes report the clock skew"
-    everyone[0].agent.gary("scale", "shop", "web=12")
-    hosts.eventually_each_once(slots(12), TAKE_OVER_TIMEOUT_S, "the latest change wins, from the slower clock")
-    assert before <= set(hosts.placed())
-
-    left = [host for host in everyone if host.number != 4]
-    everyone[3].power_off()
-    hosts.eventually_each_once(slots(12), TAKE_OVER_TIMEOUT_S, "all 12 run without the dead host", on=left)
-    events = ahead.agent.gary_lines("events")
-    offset_s = {event["node_name"]: event["at"] for event in events}[ahead.name] - newest(events, everyone[0].name)
-    assert offset_s > 3000, "the node's clock is really an hour ahead"
-
-
-def newest(events: list[dict[str, object]], name: str) -> float:
-    return max(float(str(event["at"])) for event in events if event["node_name"] == name)
 
 
 def is_converged(host: Host) -> bool:

@@ -11,7 +11,7 @@ from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.networked import DEPLOY_TIMEOUT_S, ROUTER, Inside, answering, service
 from tests.engines.requirement import require_engines, require_programs
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 
 @pytest.fixture

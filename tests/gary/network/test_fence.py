@@ -127,6 +127,7 @@ def every_path(stack: contextlib.ExitStack, place: Site, neighbour: Container) -
     }
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("bridge_filter", [1, 0])
 def test_renewals_keep_every_path_open_and_the_timeout_silences_them(bridge_filter: int) -> None:
     timeout_s = 2
@@ -228,6 +229,7 @@ def test_a_late_activation_does_not_restart_the_timer(pair: Pair) -> None:
     assert pair.is_open
 
 
+@pytest.mark.soak
 def test_a_lease_ends_on_time_across_an_agent_restart_and_network_repairs(pair: Pair) -> None:
     agent, wanted = pair.host.agent, Wanted((replace(network(SHOP, 1), ingress=WEB[:1]),))
     assert agent.apply(wanted) == ""

@@ -13,7 +13,7 @@ from gary.network.system_tools import TIMEOUT_S
 from gary.network.testing import SHOP, network
 from tests.gary.network.hosts import hosts
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 WITHOUT_KERNEL_WIREGUARD = """
 ip=$(realpath $(command -v ip))

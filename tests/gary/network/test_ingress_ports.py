@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from gary.network.base import Ingress
+from tests.engines.dockers import DEFAULT, INSTALLED, Docker, variant
 from tests.engines.engines import Engine
 from tests.engines.namespaces import address, workspace
 from tests.gary.network.hosts import PATIENCE_S
@@ -25,6 +26,7 @@ def made() -> Iterator[Site]:
         yield made
 
 
+@pytest.mark.soak
 def test_the_rules_that_operators_write_apply_also_on_an_upgraded_host(made: Site) -> None:
     made.shell(f"{DOCKER_STARTS}; iptables -I {OLD_RULE}; iptables -A FORWARD -j REJECT")
     made.publish(*WEB)
@@ -45,11 +47,11 @@ def test_docker_user_applies_before_docker_has_started(made: Site) -> None:
     assert made.is_blocked(8081)
 
 
-@pytest.mark.old_docker
-def test_docker_user_applies_when_a_real_engine_starts_after_the_agent_or_before(made: Site) -> None:
+@pytest.mark.parametrize("docker", [variant(DEFAULT), variant(INSTALLED)])
+def test_docker_user_applies_when_a_real_engine_starts_after_the_agent_or_before(made: Site, docker: Docker) -> None:
     made.publish(*WEB)
     with workspace() as directory:
-        engine = Engine(made.entry.machine, directory / "engine", directory.name)
+        engine = Engine(made.entry.machine, directory / "engine", directory.name, docker)
         engine.start()
         made.shell("iptables -I DOCKER-USER -p tcp -m conntrack --ctorigdstport 8081 -j DROP")
         for _ in range(2):

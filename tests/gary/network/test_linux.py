@@ -105,6 +105,7 @@ def test_readers_and_writers_get_an_error_when_the_peers_host_is_lost(pair: Pair
         end.close()
 
 
+@pytest.mark.soak
 def test_a_client_of_a_virtual_address_is_reset_when_the_replicas_host_is_lost(pair: Pair) -> None:
     replicas = (pair.containers[1].address,)
     assert pair.hosts[0].agent.apply(pair.wanted(replicas=replicas)) == ""
@@ -116,6 +117,7 @@ def test_a_client_of_a_virtual_address_is_reset_when_the_replicas_host_is_lost(p
             waiting.recv(1)
 
 
+@pytest.mark.soak
 def test_a_server_is_reset_when_its_clients_host_is_lost(pair: Pair) -> None:
     with pair.containers[0].listen() as listening:
         client = pair.containers[1].connect(pair.containers[0].address)
@@ -174,11 +176,13 @@ def test_a_udp_client_that_keeps_sending_reaches_another_replica(pair: Pair) -> 
             assert client.recvfrom(4) == (b"ping", (VIRTUAL, 53))
 
 
+@pytest.mark.soak
 def test_a_tunnel_port_blocked_by_a_firewall_is_detected(pair: Pair) -> None:
     pair.hosts[1].machine.run(["iptables", "--append", "INPUT", "-p", "udp", "--dport", "51820", "--jump", "DROP"])
     assert list(pair.hosts[0].agent.carried(pair.wanted()).values()) == [0]
 
 
+@pytest.mark.soak
 def test_a_low_path_mtu_is_detected_and_the_reported_mtu_fixes_it(pair: Pair) -> None:
     for end in pair.connect():
         end.close()
@@ -310,6 +314,7 @@ def test_a_new_agent_removes_the_ports_of_a_crashed_one(pair: Pair) -> None:
     assert "garyh" not in here.machine.run(["ip", "-brief", "link"])
 
 
+@pytest.mark.soak
 def test_host_ports_work_whatever_the_engine_does_to_the_firewall(pair: Pair, engine: Engine) -> None:
     here, far = pair.hosts[0], pair.containers[1]
     wanted = pair.published(Ingress(8080, "tcp", 80, (far.address,)))
@@ -461,6 +466,7 @@ def test_external_names_go_to_the_hosts_resolvers_except_from_an_internal_networ
         assert pair.containers[0].addresses("db") == (VIRTUAL,)
 
 
+@pytest.mark.soak
 def test_real_containers_reach_other_hosts_by_name_and_are_reset_when_those_are_lost(
     pair: Pair, engine: Engine
 ) -> None:
@@ -482,6 +488,7 @@ def test_real_containers_reach_other_hosts_by_name_and_are_reset_when_those_are_
         served.close()
 
 
+@pytest.mark.soak
 def test_the_containers_of_a_real_engine_reach_their_neighbours_by_a_virtual_address(
     pair: Pair, engine: Engine
 ) -> None:
@@ -492,26 +499,6 @@ def test_the_containers_of_a_real_engine_reach_their_neighbours_by_a_virtual_add
     start_container(engine, ours, "echo hello | nc -l -p 80", replica)
     requester = start_container(engine, ours, 'until [ "$(nc db 80 </dev/null)" = hello ]; do sleep 0.1; done')
     assert engine.ask("POST", f"/containers/{requester}/wait")["StatusCode"] == 0
-
-
-@pytest.mark.parametrize("is_internal", [False, True])
-def test_an_internal_network_of_a_real_engine_reaches_other_hosts_containers_and_nothing_else(
-    pair: Pair, engine: Engine, is_internal: bool
-) -> None:
-    ours, theirs = replace(network(BLOG, 1), is_internal=is_internal), network(BLOG, 2)
-    ours = replace(ours, names=(("db", (container(BLOG, 2),)),))
-    assert pair.hosts[0].agent.apply(Wanted((ours,), (pair.hosts[1].peer(part(BLOG, 2)),))) == ""
-    assert pair.hosts[1].agent.apply(Wanted((theirs,), (pair.hosts[0].peer(part(BLOG, 1)),))) == ""
-    pair.hosts[1].make_bridge(theirs)
-    outside = pair.hosts[1].place
-    with pair.hosts[1].run_container(theirs, container(BLOG, 2)).listen() as inner, outside.listen() as outer:
-        create_network(engine, ours)
-        line = f"nc db 80 </dev/null && nc -w {2 if is_internal else PATIENCE_S:.0f} {outside.address} 80 </dev/null"
-        requester = start_container(engine, ours, line)
-        inner.accept()[0].close()
-        if not is_internal:
-            outer.accept()[0].close()
-        assert (engine.ask("POST", f"/containers/{requester}/wait")["StatusCode"] == 0) is not is_internal
 
 
 def start_container(engine: Engine, wanted: PrivateNetwork, line: str, address: str = "") -> str:

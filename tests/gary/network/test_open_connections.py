@@ -20,7 +20,7 @@ from tests.gary.network.hosts import PATIENCE_S
 from tests.gary.network.published import FAR, NEAR, TO_FAR, TO_NEAR, WEB, Site, run_container, site
 from tests.gary.network.test_fence import LONG_S, NEIGHBOUR, Connection, all_carry, connected, renew
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 PROBED_S = ROUND_S * (PROBING_ROUNDS[0] + 1)
 Paths = Mapping[str, Connection]
@@ -108,13 +108,7 @@ def short_lived(place: Site) -> list[str]:
     return [" ".join(each) for each in translated if int(each[4]) < 86_400]
 
 
-@pytest.mark.parametrize(
-    "checked",
-    [
-        "all by its host",
-        *(pytest.param(each, marks=pytest.mark.soak) for each in ("the server", "all by the other host")),
-    ],
-)
+@pytest.mark.parametrize("checked", ["all by its host", "the server", "all by the other host"])
 def test_probes_do_not_make_the_kernel_forget_idle_connections(place: Site, paths: Paths, checked: str) -> None:
     if checked == "the server":
         apply(place, Standing.EXPECTED)
@@ -128,7 +122,6 @@ def test_probes_do_not_make_the_kernel_forget_idle_connections(place: Site, path
     assert all_carry(paths)
 
 
-@pytest.mark.soak
 def test_a_server_that_answers_drains_until_a_new_agent_learns_that_it_is_replaced(place: Site, paths: Paths) -> None:
     apply(place, None)
     assert hanging(paths, PROBED_S) == set(paths)
@@ -139,7 +132,6 @@ def test_a_server_that_answers_drains_until_a_new_agent_learns_that_it_is_replac
     assert hanging(paths) == set()
 
 
-@pytest.mark.soak
 def test_clients_are_reset_when_their_server_has_restarted_without_a_fin(place: Site, paths: Paths) -> None:
     apply(place, Standing.EXPECTED)
     for ends in paths.values():
@@ -149,7 +141,6 @@ def test_clients_are_reset_when_their_server_has_restarted_without_a_fin(place: 
     assert hanging(paths) == set()
 
 
-@pytest.mark.soak
 def test_clients_are_reset_when_the_engine_has_removed_a_fenced_server(place: Site, paths: Paths) -> None:
     paths = {name: ends for name, ends in paths.items() if "ingress" not in name}
     fence(place)
@@ -162,7 +153,6 @@ def test_clients_are_reset_when_the_engine_has_removed_a_fenced_server(place: Si
     assert hanging(paths) == set()
 
 
-@pytest.mark.soak
 def test_only_new_connections_to_an_awaited_host_are_refused(place: Site, paths: Paths) -> None:
     with place.near.listen():
         apply(place, Standing.EXPECTED, is_awaited=True)

@@ -44,6 +44,7 @@ def exchange(*ends: socket.socket) -> None:
             assert stream.read(len(DATA)) == DATA
 
 
+@pytest.mark.soak
 def test_open_connections_and_udp_continue_through_a_relay_with_a_low_path_mtu() -> None:
     with hosts(3) as made, ExitStack() as stack:
         first, second, third = made

@@ -48,6 +48,7 @@ def wait_until_quiet(host: Host, wanted: Wanted) -> None:
         time.sleep(0.2)  # polling interval
 
 
+@pytest.mark.soak
 def test_the_first_setup_does_not_look_like_damage() -> None:
     with hosts(1) as (host,):
         set_up(host, Wanted((network(SHOP, 1),)))
@@ -65,6 +66,7 @@ def test_a_periodic_repair_skips_a_watched_router_until_a_device_changes() -> No
         assert repairs_router(host, wanted)
 
 
+@pytest.mark.soak
 def test_a_change_long_after_the_last_repair_runs_only_its_own_steps() -> None:
     with hosts(1) as (host,):
         shop = network(SHOP, 1)

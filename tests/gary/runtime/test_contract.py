@@ -102,7 +102,6 @@ class TestProcess(RuntimeContract, ExecutionContract, UsageContract, KeepingCont
 
 
 @pytest.mark.engine
-@pytest.mark.old_docker
 class TestDocker(
     RuntimeContract,
     ExecutionContract,

@@ -95,6 +95,7 @@ class TestNetworks:
         again = await runtime.start(request)
         assert again.id == container.id, "an exited container is not connected to its networks again"
 
+    @pytest.mark.soak
     async def test_the_engine_does_not_answer_a_reserved_name_with_another_containers_hostname(
         self, bench: Bench
     ) -> None:
@@ -228,7 +229,6 @@ class TestFields:
         assert (by_port[81, "tcp"].host_ip, by_port[81, "tcp"].host_port) == ("127.0.0.1", 18081)
         assert list(await runtime.containers(bench.node)) == [started]
 
-    @pytest.mark.old_docker
     async def test_a_start_interval_is_honoured_or_refused(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         request = bench.request(healthcheck=Healthcheck(("CMD", "true"), start_period_s=60, start_interval_s=0.1))
@@ -393,16 +393,6 @@ class TestVolumes:
         newer = await runtime.start(successor)
         assert volume_at(engine, newer, "/data") == older.volumes["/data"]
 
-    async def test_gary_0_1_removes_a_container_of_this_version_and_its_volumes_stay(
-        self, engine: Engine, bench: Bench
-    ) -> None:
-        runtime = bench.open()
-        older = await runtime.start(bench.request(mounts=(DATA,)))
-        volume = volume_at(engine, older, "/data")
-        engine.ask("DELETE", f"/containers/{older.id}?force=1&v=1")
-        newer = await runtime.start(bench.request(mounts=(DATA,)))
-        assert volume_at(engine, newer, "/data") == volume
-
     async def test_a_renamed_container_keeps_its_anonymous_volumes(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         theirs = await runtime.start(bench.request(mounts=(DATA,)))
@@ -476,6 +466,7 @@ class TestReasons:
 
 @pytest.mark.engine
 class TestEngineRestart:
+    @pytest.mark.soak
     async def test_a_restarted_engine_is_used_again(self) -> None:
         require_engines()
         with single_engine() as engine:

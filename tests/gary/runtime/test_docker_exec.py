@@ -18,7 +18,7 @@ from gary.runtime.testing import PATIENCE_S
 from tests.engines.engines import Engine, image_archive
 from tests.gary.backup.test_container_commands import Sink, source
 
-pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+pytestmark = pytest.mark.engine
 
 IMAGE = "localhost/exec:1"
 
@@ -66,6 +66,7 @@ async def test_a_hook_may_leave_a_process_in_the_background(either: Engine, cont
     assert await run_hooks(either, container, f"sh -c '{start}'", f"sh -c '{wait}'") == ""
 
 
+@pytest.mark.soak
 async def test_a_hook_that_hangs_times_out(either: Engine, container: str) -> None:
     assert await run_hooks(either, container, "sleep 600", limit_s=2) == "the hook timed out after 2 s"
 
@@ -79,6 +80,7 @@ async def test_what_is_loaded_is_dumped_unchanged(either: Engine, container: str
         await ContainerCommand(either.url, container, ("cat", "/missing")).dump(sink)
 
 
+@pytest.mark.soak
 async def test_a_load_that_hangs_can_be_cancelled(either: Engine, container: str) -> None:
     load = ContainerCommand(either.url, container, ("sleep", "600")).load(source(bytes(20 << 20)))
     with pytest.raises(TimeoutError):

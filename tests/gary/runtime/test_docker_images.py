@@ -26,12 +26,13 @@ from gary.transfer import archives
 from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import Engine as Client
 from gary.transfer.image_identity import own_name
-from tests.engines.dockers import CURRENT, buildx
+from tests.engines.dockers import CLASSIC, CURRENT, INSTALLED, also_on, buildx
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, single_engine
 from tests.engines.other_engines import Podman, layers_saying
 from tests.engines.registries import PASSWORD, Registry, registry
 
 pytestmark = pytest.mark.engine
+in_every_store = also_on(CLASSIC, INSTALLED, fixture="engine")
 
 PLATFORM = f"linux/{ARCHITECTURE}"
 LISTED = {ARCHITECTURE: layers_saying("listed", "here"), "s390x": layers_saying("listed", "there")}
@@ -84,6 +85,7 @@ def request_for(image: Image) -> StartRequest:
     return StartRequest("pinned", "shop", Labels("d", "web/1", "1", "f", "images"), service, "1")
 
 
+@in_every_store
 async def test_a_loaded_image_exports_unchanged_and_is_removed_when_unused(
     either: Engine, runtime: DockerRuntime
 ) -> None:
@@ -99,6 +101,7 @@ async def test_a_loaded_image_exports_unchanged_and_is_removed_when_unused(
     assert either.image_names() == before
 
 
+@in_every_store
 async def test_layers_that_docker_has_are_skipped_if_their_parent_layers_match(
     either: Engine, runtime: DockerRuntime
 ) -> None:
@@ -112,6 +115,7 @@ async def test_layers_that_docker_has_are_skipped_if_their_parent_layers_match(
         assert has_all(stream, layers)
 
 
+@in_every_store
 def test_nothing_is_loaded_of_an_image_with_a_missing_or_damaged_layer(either: Engine) -> None:
     client, layers, (other,) = Client(either.url), layers_saying("good", "bad"), layers_saying("other")
     image = local("web", layers)
@@ -122,6 +126,7 @@ def test_nothing_is_loaded_of_an_image_with_a_missing_or_damaged_layer(either: E
     assert not client.has(image)
 
 
+@in_every_store
 async def test_a_container_uses_the_pinned_image_whatever_the_local_tag_points_to(
     either: Engine, runtime: DockerRuntime
 ) -> None:
@@ -143,7 +148,7 @@ async def test_a_container_uses_the_pinned_image_whatever_the_local_tag_points_t
     assert await runtime.look_at_image("mine:1") == pin
 
 
-@pytest.mark.old_docker
+@in_every_store
 async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
     either: Engine, runtime: DockerRuntime
 ) -> None:
@@ -176,6 +181,7 @@ async def test_deployments_that_check_one_image_together_share_the_lookup(
     assert await runtime.hold_image(image, holder) == ""
 
 
+@in_every_store
 def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,7 +208,8 @@ def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
         engine.remove_tag(name)
 
 
-@pytest.mark.parametrize("by_hand", [False, True], ids=["by gary", "by hand"])
+@pytest.mark.parametrize("by_hand", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["by gary", "by hand"])
+@in_every_store
 async def test_an_image_pulled_onto_loaded_layers_can_be_exported(
     engine: Engine, private: Registry, by_hand: bool
 ) -> None:
@@ -263,6 +270,7 @@ async def test_layers_that_no_image_has_are_downloaded_by_following_the_advice(t
         engine.stop()
 
 
+@in_every_store
 async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_exported(
     either: Engine, runtime: DockerRuntime, listed: str
 ) -> None:
@@ -287,6 +295,7 @@ async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_exp
     assert either.image_names() == before
 
 
+@in_every_store
 async def test_a_private_registry_needs_credentials_and_its_errors_are_classified(
     engine: Engine, either: Engine, runtime: DockerRuntime, private: Registry
 ) -> None:

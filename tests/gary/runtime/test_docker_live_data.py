@@ -30,7 +30,7 @@ DECLARED = DataMount(DataKind.ANONYMOUS, "/declared", SLOT)
 _PREPARE = "mkdir /db /declared; echo image | tee /db/file /declared/file; chown 70:71 /db /declared; chmod 710 /db"
 
 
-@pytest.fixture(params=["docker", "podman"])
+@pytest.fixture(params=["docker", pytest.param("podman", marks=pytest.mark.platform)])
 async def pair(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[tuple[Host, Engine]]:
     require_engines()
     require_copying()

@@ -14,27 +14,20 @@ from gary.data.base import FoundData
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType, Service
 from tests.engines.engines import IMAGE, Engine, EngineError, image_archive
-from tests.engines.other_engines import Podman
-from tests.engines.requirement import require_copying, require_programs
+from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import ANONYMOUS, COPY, SLOT, VOLUME, Host, write
 from tests.gary.transfer.workers import APP
 
-pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+pytestmark = pytest.mark.engine
 
 
-@pytest.fixture(params=["docker", "podman"])
-def chosen(request: pytest.FixtureRequest, engine: Engine) -> Iterator[Engine]:
+@pytest.fixture
+def chosen(either: Engine) -> Iterator[Engine]:
     require_copying()
-    if request.param == "podman":
-        require_programs("podman")
-        engine = Podman(engine.machine, engine.socket.parent / "podman-with-copies", "")
-        engine.start()
-        engine.import_image(image_archive())
-    engine.remove_everything()
-    yield engine
-    engine.remove_everything()
-    if request.param == "podman":
-        engine.stop()
+    either.import_image(image_archive())
+    either.remove_everything()
+    yield either
+    either.remove_everything()
 
 
 @pytest.fixture
@@ -44,6 +37,7 @@ async def target(chosen: Engine, tmp_path: Path) -> AsyncIterator[Host]:
     await host.close()
 
 
+@pytest.mark.soak
 async def test_a_hold_replaces_a_stopped_one_and_survives_a_restart_of_docker(engine: Engine, tmp_path: Path) -> None:
     engine.ask("POST", "/volumes/create", {"Name": "held"})
     engine.ask("POST", "/containers/create?name=gary-hold-1", {"Image": IMAGE, "Cmd": ["/never-started"]})

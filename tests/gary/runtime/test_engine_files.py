@@ -16,14 +16,15 @@ from gary.transfer import archives
 from gary.transfer.engine import Engine as Client
 from gary.transfer.engine_files import EngineFiles
 from gary.transfer.image_identity import own_name
-from tests.engines.dockers import DEFAULT
+from tests.engines.dockers import CLASSIC, CURRENT, INSTALLED, variant
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying
 from tests.engines.registries import registry
-from tests.gary.runtime.test_docker_images import has_all, load, local, opener
+from tests.gary.runtime.test_docker_images import has_all, in_every_store, load, local, opener
 
 pytestmark = pytest.mark.engine
-containerd_store = pytest.mark.skipif(not DEFAULT.has_containerd_store, reason="needs the containerd image store")
+containerd_store = pytest.mark.parametrize("engine", [variant(CURRENT)], indirect=True)
+classic_store = pytest.mark.parametrize("engine", [variant(CLASSIC), variant(INSTALLED)], indirect=True)
 
 
 class LocalClient(Client):
@@ -67,7 +68,7 @@ def read(client: Client, layers: Sequence[bytes], blob: bytes, name: str = "web"
     return b"".join(read_blob(digest_of(blob)))
 
 
-@pytest.mark.old_docker
+@in_every_store
 def test_each_blob_is_read_from_the_engines_files(engine: Engine, client: LocalClient) -> None:
     varied = layer_of(
         ("./bin", tarfile.DIRTYPE, b""),
@@ -86,9 +87,7 @@ def test_each_blob_is_read_from_the_engines_files(engine: Engine, client: LocalC
         assert read(client, layers, blob) == blob
 
 
-@pytest.mark.old_docker
-@pytest.mark.one_image_store
-@pytest.mark.skipif(DEFAULT.has_containerd_store, reason="needs the classic image store")
+@classic_store
 @pytest.mark.parametrize("replaced", ["folder", "folder/file"])
 def test_a_link_in_a_layer_is_not_followed_to_the_hosts_files(
     engine: Engine, client: LocalClient, tmp_path: Path, replaced: str
@@ -103,7 +102,6 @@ def test_a_link_in_a_layer_is_not_followed_to_the_hosts_files(
         read(client, [layer], layer)
 
 
-@pytest.mark.one_image_store
 @containerd_store
 def test_the_files_and_an_export_give_the_same_summary(engine: Engine, client: LocalClient) -> None:
     pulled = layers_saying("pulled", "compressed")
@@ -123,7 +121,6 @@ def test_the_files_and_an_export_give_the_same_summary(engine: Engine, client: L
     assert read(client, pulled, pulled[1], names[1]) == pulled[1]
 
 
-@pytest.mark.one_image_store
 @containerd_store
 def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_id(
     engine: Engine, client: LocalClient
@@ -140,7 +137,6 @@ def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_i
     assert engine.ask("GET", f"/images/{own_name(load(engine, 'web', layers))}/json")["Id"] == id
 
 
-@pytest.mark.one_image_store
 @containerd_store
 def test_nothing_is_loaded_if_the_base_layers_are_removed_meanwhile(
     engine: Engine, client: LocalClient, monkeypatch: pytest.MonkeyPatch

@@ -10,7 +10,7 @@ from gary.runtime.docker import DockerRuntime
 from gary.spec import Service
 from tests.engines.engines import IMAGE, Engine
 
-pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+pytestmark = pytest.mark.engine
 
 WRITER = "(while :; do echo child; sleep 0.02; done) & trap 'echo stopping; sleep 0.3; exit' TERM; wait"
 SERVICE = Service("db", image=IMAGE, command=("sh", "-c", WRITER), network_mode="none", stop_grace_period_s=1.0)
