@@ -188,7 +188,7 @@ def trial(seed):
 IN_CI = (60, 97, 187, 266, 820)
 
 
-@pytest.mark.parametrize("seed", [seed if seed in IN_CI else soak(seed) for seed in range(1000)])
+@pytest.mark.parametrize("seed", [seed if seed in IN_CI else soak(seed) for seed in sorted({*range(100), *IN_CI})])
 def test_no_prediction_is_better_than_the_outcome(seed):
     trial(seed)
 

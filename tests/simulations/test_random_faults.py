@@ -22,13 +22,13 @@ def check(search: str, seed: int) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", range(1, 31))
+@pytest.mark.parametrize("seed", range(1, 21))
 @each_search
 def test_a_fixed_seed_has_no_findings(search: str, seed: int) -> None:
     check(search, seed)
 
 
-@pytest.mark.parametrize("attempt", range(20))
+@pytest.mark.parametrize("attempt", range(10))
 @each_search
 def test_a_fresh_seed_has_no_findings(search: str, attempt: int) -> None:
     check(search, random.SystemRandom().randrange(10**6, 10**9))

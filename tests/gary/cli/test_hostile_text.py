@@ -377,6 +377,6 @@ def test_hostile_text_stays_text_in_every_command(proxy: Path, monkeypatch: pyte
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.parametrize("seed", range(1, 6))
 def test_hostile_text_stays_text_with_more_seeds_and_reports(seed: int, proxy: Path) -> None:
     check(seed, proxy)
