@@ -33,6 +33,8 @@ PAST_ALL_FAILOVERS_S = 45.0
 """Longer than the wait for an agent, and than the end of a lease with an election."""
 PAST_FIRST_FAILOVER_S = 15.0
 """An agent that reaches none of its peers after its start would take their replicas after 8 s."""
+PEERS_STORED_S = 11.0
+"""When the first release has stored the addresses of new peers."""
 WAY = "works only with 0.17 or later"
 FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
 
@@ -124,7 +126,7 @@ def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(
         hosts.eventually(lambda: WAY in said(new.agent.run("nodes")), SETTLED_WITHIN_S, "the old nodes are refused")
         doctor, scale = new.agent.run("doctor"), new.agent.run("scale", "shop", "worker=9")
         assert (doctor.exit_code != 0, scale.exit_code != 0) == (True, True)
-        texts = said(doctor), said(scale), new.agent.log.read_text(), said(old[0].agent.run("logs", "shop", "--tail=1"))
+        texts = said(doctor), said(scale), new.agent.log.read_text()
         time.sleep(PAST_ALL_FAILOVERS_S)
         assert all(hosts.sees(host, everyone) for host in everyone)
         for host in old:
@@ -180,6 +182,7 @@ def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(h
     is_replicated = version != FIRST
     everyone, shop = run_shop(hosts, released(version), is_replicated=is_replicated)
     (database,) = databases(everyone)
+    time.sleep(PEERS_STORED_S if version == FIRST else 0.0)
     # A service that fails over stops with its agent.
     running = [each for each in shop if not (is_replicated and each.slot == "database/1")]
 

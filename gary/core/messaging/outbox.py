@@ -44,7 +44,7 @@ class Outbox:
                 self._perform(self._swim.send(node, encode(part), lane))
 
     def reject(self, node: NodeId, request: Request, error: CommandError) -> None:
-        """Answer ``request`` with ``error``, even if ``node`` is refused. Every release shows that to its user."""
+        """Answer ``request`` with ``error``, even if ``node`` is refused. It then does not wait for a timeout."""
         response = Response(request.id, 0, True, msgpack.packb(error.to_json()))
         self._perform(self._swim.send(node, encode(response), Lane.BULK))
 
