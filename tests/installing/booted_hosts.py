@@ -21,7 +21,7 @@ from tests.engines.engines import request
 from tests.engines.hosts import in_parallel
 from tests.engines.loop_devices import losing_writes
 from tests.engines.namespaces import NETWORK, Machine, Process, Switch, address, workspace
-from tests.installing.debian import CLEAN, attempt, copy_system, run, write_files
+from tests.installing.debian import CLEAN, attempt, run, write_files
 
 CLIENT = 100
 """The number of the machine outside the cluster."""
@@ -80,7 +80,11 @@ class BootedHost:
         write_files(self.root, settings)
 
     def _copy_and_name(self, system: Path, hosts: int) -> None:
-        copy_system(system, self.root)
+        """Packages replace the files in /usr, and never change them. Hard links save writing and freeing 18,000."""
+        self.root.mkdir()
+        run("cp", "--archive", "--reflink=auto", *(set(system.iterdir()) - {system / "usr"}), self.root)
+        if attempt("cp", "--archive", "--link", system / "usr", self.root).returncode:  # It is another file system.
+            run("cp", "--archive", "--reflink=auto", system / "usr", self.root)
         names = "".join(f"{address(number)} node-{number}\n" for number in range(1, hosts + 1))
         settings = {
             "etc/hostname": f"{self.name}\n",
@@ -227,5 +231,5 @@ def booted_hosts(
         client.power_on()
         switch.plug_in(client, CLIENT)
         in_parallel(lambda host: host.copy_system(systems[host.number - 1], count), hosts)
-        in_parallel(BootedHost.power_on, hosts)
+        in_parallel(lambda host: host.power_on(), hosts)
         yield hosts, client
