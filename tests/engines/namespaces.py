@@ -378,6 +378,10 @@ def workspace() -> Iterator[Path]:
     try:
         yield directory
     finally:
+        _thaw(directory.name)
+        # This may take long, so it must not hold the lock that all runs need. ``_remove`` reports what is left.
+        for child in list(directory.iterdir()):
+            shutil.rmtree(child, ignore_errors=True)
         with _locked(Path(tempfile.gettempdir())):
             os.close(held)
             _remove(directory)
