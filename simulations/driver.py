@@ -72,7 +72,7 @@ from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
-from gary.runtime.base import Container, LogChunk, StartRequest
+from gary.runtime.base import Container, LogChunk, StartRequest, Volume
 from gary.runtime.docker_volumes import with_image_volumes
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.runtime.other_containers import OtherWriter
@@ -565,8 +565,9 @@ class Driver:
             case InspectDisk():
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
             case ListVolumes():
-                # Simulated engines have no volumes to list.
-                self._answer(host, life, INSPECT_S, number, VolumesSeen())
+                # Simulated volumes have no labels, and anonymous ones no names.
+                named = [Volume(name) for name in sorted(host.data.contents) if "/" not in name]
+                self._answer(host, life, INSPECT_S, number, VolumesSeen({"docker": named}))
             case MeasureUsage(containers):
                 loads = {id: CONTAINER_LOAD for ids in containers.values() for id in ids}
                 self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
