@@ -87,5 +87,8 @@ def _repaired(facts: Json, group: Json, home: NodeId, nodes: Sequence[Json]) -> 
     turns = {node: n for zone in zones(nodes).values() for n, node in enumerate(sorted(zone, key=home.__ne__))}
     hosts = sorted((node for node in voting if node != home and node not in unsuitable), key=lambda n: turns.get(n, 0))
     planned = planned_group(Partition(group["mode"]), [home, *hosts], voting)
-    copies = [{"node": copy.node, "age_s": copy.age_s, "is_recent": copy.is_recent} for copy in planned.copies]
+    copies = [
+        {"node": copy.node, "age_s": copy.age_s, "is_recent": copy.is_recent, "fitness": None}
+        for copy in planned.copies
+    ]
     return {**group, "home": home, "voters": planned.voters, "copies": copies}
