@@ -74,6 +74,7 @@ def test_pre_start_hooks_prepare_the_volume_in_order_while_their_service_is_stop
     assert lines == ["first", "second", "web", "stopped", "changed", "web"]
 
 
+@pytest.mark.soak
 def test_a_worker_s_last_write_reaches_its_database_when_the_application_is_stopped(
     hosts: Cluster, nodes: list[Host]
 ) -> None:

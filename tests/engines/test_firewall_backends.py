@@ -20,7 +20,7 @@ from tests.engines.networked import PORT, Inside, answering, reaches, service
 from tests.engines.requirement import require_engines
 from tests.engines.test_host_repairs import REPAIR_S, bridge_of, reports, rules
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 GUIDE = Path(__file__).parents[2] / "docs/operating/firewalls.md"
 MIGRATION = "flush ruleset; add table ip docker-bridges; add chain ip docker-bridges filter-FORWARD"
@@ -71,7 +71,7 @@ def open_ports(client: Host, server: Host) -> int:
     return client.machine.run(["sh", "-c", f"{calls}wait"]).count("hello")
 
 
-@pytest.mark.parametrize("backend", [pytest.param("iptables", marks=pytest.mark.soak), "nftables"])
+@pytest.mark.parametrize("backend", ["iptables", "nftables"])
 def test_networks_work_and_the_table_in_the_guide_restricts_all_published_ports(backend: str) -> None:
     require_engines()
     with cluster(2) as hosts:
@@ -108,7 +108,6 @@ def test_networks_work_and_the_table_in_the_guide_restricts_all_published_ports(
         assert not any(reports(first, fault) for fault in HostFault)
 
 
-@pytest.mark.soak
 def test_a_server_in_two_networks_sees_the_address_of_a_neighbour_in_each() -> None:
     require_engines()
     with cluster(1) as hosts:
@@ -124,7 +123,6 @@ def test_a_server_in_two_networks_sees_the_address_of_a_neighbour_in_each() -> N
             reaches(hosts, asker, "mirror", asker.address)
 
 
-@pytest.mark.soak
 def test_after_a_change_to_nftables_no_iptables_rule_is_restored_and_the_old_policy_is_reported() -> None:
     require_engines()
     with cluster(1) as hosts:

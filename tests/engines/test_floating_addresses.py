@@ -92,6 +92,7 @@ def test_an_address_in_use_is_refused(site: Site, three: list[Host]) -> None:
     hosts.eventually(lambda: not holders(three, blogs), PATIENCE_S, "the address is removed with its application")
 
 
+@pytest.mark.soak
 def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(site: Site, three: list[Host]) -> None:
     hosts, client = site
     the_holder(hosts, three)
@@ -114,11 +115,11 @@ def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
     assert not any("refused" in error for error in errors)
 
 
-def test_the_last_host_serves_the_address_after_a_power_loss(site: Site, three: list[Host]) -> None:
+def test_another_host_serves_the_address_after_a_power_loss(site: Site, three: list[Host]) -> None:
     hosts, client = site
     the_holder(hosts, three).power_off()
     is_served(hosts, client)
-    assert len(holders(three)) == 1
+    the_holder(hosts, three)
 
 
 @pytest.mark.soak

@@ -89,6 +89,7 @@ def shop() -> Iterator[Cluster]:
         yield hosts
 
 
+@pytest.mark.soak
 def test_the_veth_of_a_container_is_repaired_without_a_restart(shop: Cluster) -> None:
     first, second = shop.hosts
     started = shop.placed()

@@ -216,6 +216,7 @@ def answers_during(sites: Sites, *updates: Callable[[], object]) -> set[str]:
     return set(answers)
 
 
+@pytest.mark.soak
 def test_rolling_updates_fail_no_request_with_either_provider(sites: Sites) -> None:
     updates = partial(sites.deploy, "shop", "two"), partial(sites.deploy, "blog", "news")
     assert answers_during(sites, *updates) == {"one", "two", "blog", "news"}

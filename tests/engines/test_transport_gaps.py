@@ -19,7 +19,7 @@ from gossip.testing import node_id
 from tests.engines.namespaces import Machine, Switch, address
 from tests.engines.requirement import require_engines, require_programs
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 NODE = """
 import asyncio, json, sys
@@ -117,7 +117,6 @@ def without_packets(switch: Switch, machine: Machine, how: str) -> Iterator[None
         machine.run(["ip", "link", "set", "eth0", "up"])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("senders", [2, 1])
 @pytest.mark.parametrize("how", ["dropped", "no route"])
 async def test_frames_sent_in_a_gap_arrive_soon_after_it(
@@ -142,7 +141,6 @@ async def test_frames_sent_in_a_gap_arrive_soon_after_it(
         assert loop.time() - ended_at < 4.0
 
 
-@pytest.mark.soak
 async def test_a_peer_that_stays_silent_is_reported_and_reconnects_later(
     network: tuple[Switch, list[Machine]],
 ) -> None:

@@ -143,3 +143,17 @@ class TestLinux(NetworkContract, ProbingContract):
             bench = HostBench(made)
             yield bench
             bench.close()
+
+    # These wait for timeouts.
+
+    @pytest.mark.soak
+    async def test_another_network_is_out_of_reach_and_its_names_are_unknown(self, bench: HostBench) -> None:
+        await super().test_another_network_is_out_of_reach_and_its_names_are_unknown(bench)
+
+    @pytest.mark.soak
+    async def test_whole_packets_are_carried_to_a_peer_until_it_has_no_tunnel(self, bench: HostBench) -> None:
+        await super().test_whole_packets_are_carried_to_a_peer_until_it_has_no_tunnel(bench)
+
+    @pytest.mark.soak
+    async def test_a_network_that_is_not_wanted_any_more_is_taken_down(self, bench: HostBench) -> None:
+        await super().test_a_network_that_is_not_wanted_any_more_is_taken_down(bench)

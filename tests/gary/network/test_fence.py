@@ -197,6 +197,7 @@ def test_only_the_activation_of_the_latest_timer_opens_a_closed_fence(pair: Pair
     assert "invalid lease timeout" in agent.ask(PrepareLease("shop/db", 1004, 0.001))
 
 
+@pytest.mark.soak
 def test_requests_that_arrive_together_share_a_transaction_and_fail_separately(pair: Pair) -> None:
     agent = pair.host.agent
     fences = {f"app{n}/db": f"10.130.32.{n}" for n in range(20)} | {"shop/db": NEAR}
@@ -294,6 +295,7 @@ def test_renewals_run_no_program_until_rules_or_devices_change(pair: Pair) -> No
     assert '"late"' in machine.run(["nft", "list", "set", *pair.tables()[0].split()[1:], "own_ports"])
 
 
+@pytest.mark.soak
 def test_other_agents_and_equal_addresses_on_other_bridges_are_unaffected(pair: Pair) -> None:
     host, foreign = pair.host, replace(network(SHOP, 1), id="foreign")
     host.ip("link add name gary-foreign type bridge", "link set gary-foreign up")

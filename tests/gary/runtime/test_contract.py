@@ -129,3 +129,7 @@ class TestDocker(
         yield bench
         await bench.clean()
         assert engine.containers(f"gary.deployment={bench.deployment}", running=False) == []
+
+    @pytest.mark.soak  # In the start period, Docker checks only every 5 s.
+    async def test_failures_in_the_start_period_do_not_count(self, bench: Bench) -> None:
+        await super().test_failures_in_the_start_period_do_not_count(bench)

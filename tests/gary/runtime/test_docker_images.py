@@ -181,6 +181,7 @@ async def test_deployments_that_check_one_image_together_share_the_lookup(
     assert await runtime.hold_image(image, holder) == ""
 
 
+@pytest.mark.soak
 @in_every_store
 def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
