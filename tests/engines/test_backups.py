@@ -171,10 +171,8 @@ def asking(ways: Mapping[str, tuple[Machine, str, int]]) -> Iterator[set[tuple[s
         asker.result()
 
 
-def test_no_client_reaches_a_database_until_its_dump_is_loaded(
-    hosts: Cluster, nodes: list[Host], project: Path
-) -> None:
-    home, other = everyone = nodes
+def assert_closed_during_the_load(hosts: Cluster, everyone: list[Host], project: Path, *, crashes: bool) -> None:
+    home, other = everyone
     home.engine.import_image(image_archive(), IMAGE)
     (gate_directory := project / "gate").mkdir()
     own_port = f"http://{address(home.number)}:8080/state"
@@ -214,11 +212,13 @@ def test_no_client_reaches_a_database_until_its_dump_is_loaded(
             (gate_directory / "closed").touch()
             restore = pool.submit(other.agent.run, "restore", "closed", timeout_s=180.0)
             hosts.eventually(loading.exists, READY_WITHIN_S, "the load begins")
-            home.agent.kill()
-            hosts.always(lambda: all(state != "empty" for _, state in answers()), 2.0, "it is closed without an agent")
-            home.agent.start()
-            hosts.eventually(lambda: not loading.exists(), READY_WITHIN_S, "the load is given up")
-            hosts.eventually(loading.exists, READY_WITHIN_S, "the load is repeated")
+            if crashes:
+                home.agent.kill()
+            hosts.always(lambda: all(state != "empty" for _, state in answers()), 2.0, "it is closed")
+            if crashes:
+                home.agent.start()
+                hosts.eventually(lambda: not loading.exists(), READY_WITHIN_S, "the load is given up")
+                hosts.eventually(loading.exists, READY_WITHIN_S, "the load is repeated")
             (gate_directory / "closed").unlink()
             assert restore.result().exit_code == 0, restore.result().talk
             assert outside.get(address(home.number), "/state", 8080) == "saved"
@@ -227,6 +227,12 @@ def test_no_client_reaches_a_database_until_its_dump_is_loaded(
             )
         assert {way for way, state in answers() if state == "empty"} == set()
     assert "gary-load" not in home.machine.run(["nft", "list", "tables"])
+
+
+def test_no_client_reaches_a_database_until_its_dump_is_loaded(
+    hosts: Cluster, nodes: list[Host], project: Path
+) -> None:
+    assert_closed_during_the_load(hosts, nodes, project, crashes=False)
 
 
 def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, nodes: list[Host], project: Path) -> None:
@@ -311,6 +317,11 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(hosts: 
         assert new[0].agent.gary("status", "shop")["backup"]["is_paused"]
         new[0].agent.gary(*missing["paused"].split()[1:])
         assert new[0].agent.gary("status", "shop")["backup"]["next_at"]
+
+
+@pytest.mark.soak
+def test_a_loading_database_stays_closed_while_its_agent_is_down(hosts: Cluster, project: Path) -> None:
+    assert_closed_during_the_load(hosts, hosts.start_agents(2), project, crashes=True)
 
 
 @pytest.mark.soak

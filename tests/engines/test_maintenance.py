@@ -1,48 +1,18 @@
-"""A journey under load, in which no request fails: an update, a drain and an orderly shutdown."""
+"""A journey under load, in which no request fails: a drain, an orderly shutdown and an update."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.engines.hosts import Cluster, Host
+from tests.engines.hosts import Cluster
 from tests.engines.namespaces import address
 from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, asking_patiently, service
 
 pytestmark = pytest.mark.engine
 
-NODES = 4
 
-
-def test_no_request_through_a_shared_network_or_ingress_is_lost_to_a_default_update(
-    hosts: Cluster, nodes: list[Host]
-) -> None:
-    first, second, *_ = nodes
-    clients, shared = (Inside(first, "proxy/1"), Inside(second, "visitor/1")), {"edge": {"external": True}}
-
-    def deploy(version: str) -> None:
-        web = anywhere(*answering(f"echo {version}"), replicas=2) | {"networks": ["default", "edge"]}
-        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
-        hosts.deploy(second, {"name": "site", "services": {"web": web}, "networks": shared})
-
-    def responses(client: Inside) -> list[str]:
-        return client.run("cat", "/tmp/answers").splitlines()
-
-    deploy("one")
-    proxy = service(first, *asking_patiently(f"web {PORT}")) | {"networks": ["edge"]}
-    visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
-    hosts.deploy(first, {"name": "front", "services": {"proxy": proxy, "visitor": visitor}, "networks": shared})
-    hosts.eventually(
-        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
-    )
-    before = [len(responses(client)) - 1 for client in clients]
-    deploy("two")
-
-    for client, since in zip(clients, before, strict=True):
-        assert set(responses(client)[since:]) == {"one", "two"}
-
-
-def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts: Cluster, nodes: list[Host]) -> None:
-    *workers, last = nodes
+def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts: Cluster) -> None:
+    *workers, last = hosts.start_agents(4)
     web = anywhere(*answering("echo ok"), replicas=2, constraints=(f"node.hostname != {last.name}",))
     web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
     caller = service(last, *asking_patiently(f"web {PORT}"))
@@ -72,3 +42,30 @@ def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts
         "the last requests have ended",
     )
     assert [set(each[since:]) for each, since in zip(responses(), before, strict=True)] == [{"ok"}, {"ok"}]
+
+
+@pytest.mark.soak
+def test_no_request_through_a_shared_network_or_ingress_is_lost_to_a_default_update(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    clients, shared = (Inside(first, "proxy/1"), Inside(second, "visitor/1")), {"edge": {"external": True}}
+
+    def deploy(version: str) -> None:
+        web = anywhere(*answering(f"echo {version}"), replicas=2) | {"networks": ["default", "edge"]}
+        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+        hosts.deploy(second, {"name": "site", "services": {"web": web}, "networks": shared})
+
+    def responses(client: Inside) -> list[str]:
+        return client.run("cat", "/tmp/answers").splitlines()
+
+    deploy("one")
+    proxy = service(first, *asking_patiently(f"web {PORT}")) | {"networks": ["edge"]}
+    visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
+    hosts.deploy(first, {"name": "front", "services": {"proxy": proxy, "visitor": visitor}, "networks": shared})
+    hosts.eventually(
+        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
+    )
+    before = [len(responses(client)) - 1 for client in clients]
+    deploy("two")
+
+    for client, since in zip(clients, before, strict=True):
+        assert set(responses(client)[since:]) == {"one", "two"}
