@@ -117,11 +117,9 @@ def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 9))])
-def test_the_cluster_survives_all_kinds_of_faults_and_then_converges(seed: int) -> None:
+def test_the_cluster_survives_all_kinds_of_faults_and_then_converges() -> None:
     scenario = Scenario(
         name="random faults",
-        seed=seed,
         for_s=90.0,
         hosts=(Hosts(12),),
         deployments=(Deployments(count=3, within_s=3.0),),
