@@ -26,7 +26,7 @@ class Outbox:
         swim: Swim,
         clock: Clock,
         perform: Callable[[Sequence[Effect]], None],
-        is_refused: Callable[[NodeId], bool] = lambda node: False,
+        is_refused: Callable[[NodeId], bool],
     ) -> None:
         self._is_refused = is_refused
         self._swim = swim
