@@ -566,8 +566,8 @@ class Driver:
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
             case ListVolumes():
                 # Simulated volumes have no labels, and anonymous ones no names.
-                named = [Volume(name) for name in sorted(host.data.contents) if "/" not in name]
-                self._answer(host, life, INSPECT_S, number, VolumesSeen({"docker": named}))
+                volumes = [Volume(name) for name in sorted(host.data.contents) if "/" not in name]
+                self._answer(host, life, INSPECT_S, number, VolumesSeen({"docker": volumes}))
             case MeasureUsage(containers):
                 loads = {id: CONTAINER_LOAD for ids in containers.values() for id in ids}
                 self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
