@@ -349,6 +349,7 @@ def test_a_session_moves_to_another_replica_when_its_host_dies_and_the_others_st
     sites.seconds_until(lambda: sites.cluster.sees(lost, sites.hosts), "the host is back")
 
 
+@pytest.mark.soak
 def test_the_sites_hosts_see_the_certificate_that_the_proxy_presents(sites):
     def is_seen():
         return "shop.example.com has a certificate" in sites.live[0].agent.run("events", "shop").output

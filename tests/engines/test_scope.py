@@ -108,6 +108,7 @@ def test_a_non_member_answers_for_the_application_and_learns_nothing_of_it(scene
     assert found(scene.words, held_by(scene.outsider) + scene.wires[scene.outsider].received()) == []
 
 
+@pytest.mark.soak
 def test_a_non_member_relays_a_built_image_without_seeing_its_contents(scene: Scene, tmp_path: Path) -> None:
     member, words = scene.member, {"layer": canary("layer")}
     file = spread(1, IMAGE, f"node.hostname == {member}", resilience=1)
