@@ -24,10 +24,10 @@ MIB = 2**20
 DOCKER = "./docker"
 """The guest has no ``docker`` on its PATH, as after an installation without recommended packages."""
 SERVE = "cat /proc/self/oom_score_adj > /tmp/index.html; httpd -h /tmp; dd if=/dev/zero bs=60M count=1 | sleep 100000"
-FILL_THE_CACHE = f"""
-stalls() {{ grep allocstall /proc/vmstat; }}
-truncate -s {MEMORY_MB}M sparse; cat sparse > /dev/null; before=$(stalls)
-sysctl vm.nr_hugepages=100; sysctl vm.nr_hugepages=0
+FILL_THE_CACHE = """
+stalls() { grep allocstall /proc/vmstat; }
+truncate -s 900M sparse; cat sparse > /dev/null; before=$(stalls)
+sysctl vm.nr_hugepages=300; sysctl vm.nr_hugepages=0
 test "$(stalls)" != "$before"
 """
 """It succeeds if a program had to wait for the kernel to drop some of the cache."""
@@ -56,7 +56,7 @@ def deploy(host, name, services, **top):
 
 
 def wait_until_whole(host, name):
-    host.until(f"gary status {name}", EmulatedHost.wait_s)
+    host.until(f"gary ps | grep -w {name} | grep -w whole", EmulatedHost.wait_s)
 
 
 def on(host):
@@ -81,7 +81,7 @@ def test_a_confined_container_is_reached_from_other_hosts(scene):
     web = {"command": ["sh", "-c", SERVE], "ports": ports, "mem_limit": "128m", **on(guest)}
     deploy(first, "site", {"web": web, "client": {"command": ["sleep", "100000"], **on(first)}})
     assert guest.run(f"{DOCKER} exec {container('web/1')} cat /proc/1/attr/current") == "docker-default (enforce)"
-    first.until("gary exec site/client -- wget -qO- -T 10 http://web", guest.wait_s)
+    first.until("gary exec site/client -- timeout 10 wget -qO- http://web", guest.wait_s)
     for host in (first, guest):
         assert laptop.run(f"curl --silent --max-time 30 --retry 5 {address(host.number)}:8080") == "0\n"
     guest.run("grep -w wireguard /proc/modules; ! pgrep wireguard-go")
