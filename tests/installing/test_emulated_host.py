@@ -133,7 +133,8 @@ def test_replicated_data_is_frozen_without_a_lease_and_survives_a_reboot(scene):
         first.run(f"gary exec shop/db -- sh -c 'echo {word} >> /data/log'")
 
     def move_to_guest():
-        guest.run(f'test -n "{container("db/1")}" || gary move shop/db --to {guest}')
+        """After a boot, the emulated engine may be so slow that Gary takes it for broken, and refuses for a while."""
+        guest.until(f'test -n "{container("db/1")}" || gary move shop/db --to {guest}')
         guest.until(f"{DOCKER} exec {container('db/1')} true")
         wait_until_whole(first, "shop")
 
