@@ -106,7 +106,7 @@ class Gossip:
         status = Status.DEAD if node in here.enrolment.former and member.status.live else member.status
         change = here.cluster.update(node, status, member.incarnation.epoch, here.clock.now)
         if node not in here.cluster.alive:
-            here.requests.gone(node)
+            here.requests.gone(node, here.cluster.display_name(node))
             self.inbox.gone(node)
         here.cluster.log_status_change(node, member.status, before)
         if status is Status.LEFT:

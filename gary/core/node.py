@@ -378,7 +378,7 @@ class Node:
         self.losses.node_left(node)
         self.check_access()  # The errors must be sent while the node is still in the membership list.
         self.perform_swim(self.swim.expel(node, self.clock.now))
-        self.requests.gone(node)
+        self.requests.gone(node, self.cluster.display_name(node))
         self.members_changed(node, NodeChange.WENT)
 
     def _state_of(self, name: str) -> State | None:

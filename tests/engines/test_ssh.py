@@ -21,6 +21,7 @@ from pathlib import Path
 import pytest
 
 from tests.engines.agents import CLI_TIMEOUT_S, CommandResult
+from tests.engines.compose_projects import compose, service, shop, under_compose, write
 from tests.engines.databases import POSTGRESQL
 from tests.engines.engines import IMAGE, image_archive, request
 from tests.engines.hosts import Cluster, Host
@@ -28,7 +29,6 @@ from tests.engines.namespaces import address, run
 from tests.engines.releases import PRESENT
 from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
-from tests.engines.compose_projects import compose, service, shop, under_compose, write
 
 pytestmark = pytest.mark.engine
 

@@ -187,7 +187,7 @@ def test_the_next_deploy_restarts_nothing_if_the_tag_still_means_the_kept_image(
     [
         ("sha256:" + "0" * 64, False, "no longer has all of the image sha256:000"),
         ("sha256:0000", False, "a full image ID"),
-        ("sha256:" + "0" * 64, True, "cannot keep the image of web: .* is up;"),
+        ("sha256:" + "0" * 64, True, "cannot keep the image of web: n1: n1 became unreachable.* is up;"),
     ],
 )
 def test_nothing_is_deployed_without_the_image_to_keep(id: str, is_down: bool, error: str) -> None:

@@ -184,12 +184,12 @@ class Requests:
         if pending is not None:
             self._send(pending.node, Cancel(id))
 
-    def gone(self, node: NodeId) -> None:
-        """Fail all pending requests to ``node``, because it is down."""
+    def gone(self, node: NodeId, name: str) -> None:
+        """Fail all pending requests to ``node``, whose name is ``name``, because it is down."""
         for id in [id for id, pending in self._open.items() if pending.node == node]:
             pending = self._open.pop(id, None)  # The callback of one failure may have cancelled another request.
             if pending is not None:
-                pending.failed(PeerLost(ErrorCode.UNAVAILABLE, f"node {node} became unreachable before it responded"))
+                pending.failed(PeerLost(ErrorCode.UNAVAILABLE, f"{name} became unreachable before it responded"))
 
     def _transmit(self, pending: _PendingRequest, now: float) -> None:
         self._send(pending.node, pending.request)

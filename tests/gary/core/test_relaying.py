@@ -113,6 +113,7 @@ def started(agent: RealAgent, *words: str) -> Iterator[tuple[subprocess.Popen[st
 
 def test_the_operator_key_file_must_be_private(agents: tuple[RealAgent, RealAgent], tmp_path: Path) -> None:
     _, outside = agents
+    assert outside.gary("key").returncode == 0
     file = outside.directory / "home" / ".config" / "gary" / "operator.key"
     assert file.stat().st_mode & 0o777 == 0o600
     assert file.parent.stat().st_mode & 0o777 == 0o700

@@ -122,7 +122,7 @@ def test_a_node_going_down_fails_only_the_requests_sent_to_it() -> None:
     requester = Requester()
     requester.ask(A)
     other = requester.ask(B)
-    requester.requests.gone(A)
+    requester.requests.gone(A, "a")
     assert requester.errors == [ErrorCode.UNAVAILABLE]
     requester.requests.response(B, response(other, {}))
     assert requester.items == [({}, True)]
@@ -159,7 +159,7 @@ def test_one_failure_may_cancel_the_other_requests(how: str) -> None:
     if how == "time":
         timers.run_all()
     else:
-        requests.gone(B)
+        requests.gone(B, "b")
     assert len(failures) == 1
 
 

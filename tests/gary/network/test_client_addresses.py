@@ -119,6 +119,8 @@ def test_after_a_flush_of_the_hosts_firewall_new_connections_work_and_open_ones_
         assert sources(client, place.near, TO_NEAR) == {CLIENT}
 
 
+@pytest.mark.soak
+@pytest.mark.upgrade
 def test_connections_on_one_host_survive_an_upgrade_from_0_17_and_a_downgrade() -> None:
     with site() as place, contextlib.ExitStack() as stack:
         former = released("0.17.0").directory

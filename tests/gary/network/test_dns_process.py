@@ -182,6 +182,7 @@ def test_a_server_exits_when_a_new_agent_removes_the_last_network(site: Site) ->
 
 
 @pytest.mark.engine
+@pytest.mark.soak
 def test_a_server_exits_when_gary_is_uninstalled(site: Site, other_install: Path) -> None:
     site.restart_agent(other_install)
     site.host.agent.stop()
