@@ -15,7 +15,7 @@ BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
 # At most two clusters run at once. A dozen engines then share the cores, and these settings of Go's runtime save a
 # quarter of their CPU time.
-ON_HOSTS := GOMAXPROCS=1 GOGC=400 $(BIN)/python -m pytest --dist loadgroup --numprocesses 2
+ON_HOSTS := GOMAXPROCS=1 GOGC=400 $(BIN)/python -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses 2
 COMPOSE := build/compose/bin/docker-compose
 NEWEST_COMPOSE := build/newest-compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin

@@ -21,6 +21,9 @@ from gary.cli.key_file import VARIABLE
 from tests.examples import EXAMPLES
 from tests.gate import pytest_itemcollected  # noqa: F401 (a hook)
 
+SLOWEST = ("test_emulated_host", "test_programs", "test_short_run", "test_failover", "test_upgrading")
+"""The engine tests that start first, so that no worker is left idle at the end."""
+
 settings.register_profile("gary", max_examples=EXAMPLES, deadline=None, print_blob=True)
 settings.register_profile("fast", settings.get_profile("gary"), max_examples=EXAMPLES // 3, derandomize=True)
 settings.load_profile("gary")
@@ -43,6 +46,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("engine") and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
+    items.sort(key=lambda item: not (item.get_closest_marker("engine") and item.path.stem in SLOWEST))
 
 
 def pytest_collection_finish() -> None:

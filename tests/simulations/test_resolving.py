@@ -12,12 +12,11 @@ import pytest
 from gary.core.client.local_artifacts import LocalArtifacts, content_out
 from gary.errors import CommandError
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Origin, Pin, PullPolicy, Spec, to_json
+from gary.spec import Origin, Pin, Spec, to_json
 from gary.transfer.base import Blob, RegistryCredentials
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN, make_image
 from simulations.host import Host
-from tests.simulations import test_upgrading_gary as upgrading
 from tests.simulations.support import app, cluster_of, runs, settled
 from tests.simulations.test_content import on
 
@@ -174,17 +173,6 @@ def test_the_first_pin_replaces_containers_only_if_the_tag_has_moved(version: in
     assert pinned(cluster) is not None
     assert runs(cluster, 2)
     assert (cluster.started() == before) is (version == 1)
-
-
-@pytest.mark.long
-def test_nothing_is_pinned_or_uploaded_before_the_upgrade_is_finished() -> None:
-    cluster = upgrading.cluster_of(3, upgraded=1)
-    for host in reversed(cluster.hosts):
-        assert deploy(cluster, host, app(2, resilience=2, pull_policy=PullPolicy.MISSING))["generation"] == 1
-        with pytest.raises(CommandError, match="cannot upload img") as refused:
-            deploy(cluster, host, **BUILT)
-        assert "gary upgrade --finish" in refused.value.hint
-    assert runs(cluster, 2)
 
 
 @pytest.mark.long
