@@ -16,12 +16,10 @@ from urllib.parse import quote
 
 from gary.engine import api_versions
 from gary.engine.client import REQUEST_S_MAX
-from gary.identity import is_one_off
+from gary.identity import is_one_off, normalized_name
 from gary.runtime import docker_api as api
 from gary.runtime import docker_mounts, docker_networks, docker_volumes
-from gary.runtime.base import (
-    StartRequest,
-)
+from gary.runtime.base import StartRequest, volume_name
 from gary.runtime.docker_bridges import Bridges
 from gary.runtime.docker_connection import NAME, START_S_MAX, Connection, Refused
 from gary.runtime.docker_errors import shorten_error
@@ -33,6 +31,7 @@ from gary.runtime.errors import (
     StartRefused,
 )
 from gary.runtime.host import search_domains
+from gary.runtime.other_containers import COMPOSE_PROJECT, COMPOSE_SERVICE
 from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Mount, MountType, Service
 from gary.transfer.engine import FoundImage
@@ -86,6 +85,8 @@ class Creation:
             mounts = await self._ensure_volumes(request, image)
             if (runs or is_one_off(request.labels.slot)) and (data := docker_volumes.data_mounts(request, mounts)):
                 await self._projects().check_no_instance(request.application, service.name, data)
+            if not runs:
+                mounts = await self._sparing_compose(request, mounts)
             if not self._connection.is_podman:
                 await self._check_binds(service)
             body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
@@ -130,6 +131,25 @@ class Creation:
         for missing in provision.missing:
             await create_volume(self._connection, missing)
         return provision.mounts
+
+    async def _sparing_compose(self, request: StartRequest, mounts: Sequence[Mount]) -> Sequence[Mount]:
+        """Keep the engine from filling the volumes that the service's container under Compose is still using.
+
+        It would give an empty one the image's owner again. A Redis could then not save when a take-over stops it.
+        """
+        if all(mount.type is not MountType.VOLUME for mount in mounts):
+            return mounts
+        filters = {"label": [f"{COMPOSE_PROJECT}={request.application}"]}
+        running = await self._connection.containers(START_S_MAX, filters=filters)
+        with self._connection.translated():
+            own = (c for c in running if normalized_name(c["Labels"].get(COMPOSE_SERVICE, "")) == request.service.name)
+            used = {mount.get("Name") for container in own for mount in container.get("Mounts") or ()}
+        return [
+            replace(mount, flags=(*mount.flags, "nocopy"))
+            if mount.type is MountType.VOLUME and volume_name(request.application, mount) in used
+            else mount
+            for mount in mounts
+        ]
 
     async def sees(self, path: str) -> bool:
         try:

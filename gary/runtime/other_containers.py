@@ -18,6 +18,7 @@ from gary.spec.host_data import host_path_of, written_data
 from gary.transfer.image_identity import source_of
 
 COMPOSE_PROJECT: Final = "com.docker.compose.project"
+COMPOSE_SERVICE: Final = "com.docker.compose.service"
 SWARM_STACK: Final = "com.docker.stack.namespace"
 SHARES_DATA: Final = "gary.shares-data"
 """The label of a container that shares a service's data on purpose."""
@@ -143,7 +144,7 @@ def parse_container(inspected: Mapping[str, Any]) -> OtherContainer:
     config, state = inspected["Config"], inspected["State"]
     labels = {name: str(value) for name, value in (config.get("Labels") or {}).items()}
     stack, number = labels.get(SWARM_STACK, ""), labels.get("com.docker.compose.container-number", "")
-    service = labels.get("com.docker.compose.service", "")
+    service = labels.get(COMPOSE_SERVICE, "")
     if stack:
         service = labels.get("com.docker.swarm.service.name", "").removeprefix(f"{stack}_")
     is_replica = number.isdecimal() and labels.get("com.docker.compose.oneoff") != "True"

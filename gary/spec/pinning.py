@@ -4,7 +4,6 @@ IO.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
@@ -42,12 +41,6 @@ def former_pin(old: Spec | None, service: Service) -> Pin | None:
 def has_same_image_name(first: Service, second: Service) -> bool:
     """Whether two versions of a service ask for the same image name, platform and runtime."""
     return (first.image, first.platform, first.runtime) == (second.image, second.platform, second.runtime)
-
-
-def image_key(service: Service) -> str:
-    """Return a hash of the service's name and of the image that it asks for."""
-    names = "\0".join((service.name, service.image, service.platform))
-    return hashlib.blake2b(names.encode(errors="surrogatepass"), digest_size=12).hexdigest()
 
 
 def with_pins_of(earlier: Sequence[Spec], new: Spec) -> Spec:

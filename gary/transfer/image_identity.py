@@ -38,6 +38,11 @@ def exact_name(name: str) -> str:
     return name if name != repository_of(name) or _ID.fullmatch(name) else f"{name}:latest"
 
 
+def short_name(name: str) -> str:
+    """Return the one spelling that ``nginx``, ``nginx:latest`` and ``docker.io/library/nginx`` have in common."""
+    return _familiar(name) + exact_name(name).removeprefix(repository_of(name))
+
+
 def source_of(name: str) -> str:
     """Return the image's repository as containerd records it: ``docker.io/library/nginx``, without a port."""
     host, _, path = (repository := repository_of(name)).partition("/")

@@ -191,6 +191,20 @@ def test_a_taken_over_anonymous_volume_is_found_after_a_prune_and_a_restart_of_t
         assert len(starts(host, "db/1", "/anonymous")) == 3
 
 
+def test_a_take_over_lets_a_program_write_its_empty_volumes_as_it_stops(hosts, nodes):
+    """Docker gives an empty volume the owner that the image has there, whenever it creates a container."""
+    line = "trap 'stat -c %u /tmp > /tmp/owner; exit' TERM; chown 65534 /tmp; sleep 9999 & wait"
+    with hosts.own_directories() as project:
+        home, db = nodes[0], service(command=["sh", "-c", line], volumes=["data:/tmp"])
+        path = write(home, project, compose_file("cache", db=db))
+        compose(home, path, "up", "--detach")
+        owner = ("exec", "cache-db-1", "stat", "-c", "%u", "/tmp")
+        hosts.eventually(lambda: home.docker(*owner).strip() == "65534", WITHIN_S, "the volume has its owner")
+        done = home.agent.run("deploy", path, "--take-over")
+        assert done.exit_code == 0, done.talk
+        assert home.agent.run("exec", "cache/db", "--", "cat", "/tmp/owner").output == "65534\n"
+
+
 @pytest.mark.soak
 def test_a_redis_without_a_volume_keeps_its_keys_with_the_commands_in_the_refusal(hosts):
     with hosts.own_directories() as project:

@@ -62,3 +62,20 @@ def test_another_name_of_the_image_is_no_moved_tag():
     cluster.registry.push("img:2", new)
     deploy(cluster, host, shop(image="img:2"), **UNATTENDED)
     assert new.variants[0].id in images_running(cluster)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_new_name_of_the_service_or_another_spelling_of_the_tag_hides_no_moved_tag(is_removed):
+    cluster, _, new = with_moved_tag(shop())
+    host, (db, web) = cluster.hosts[0], shop().services
+    cluster.registry.push("img:latest", new)
+    if is_removed:
+        cluster.answer(host, "remove", {"app": "shop"})
+        cluster.run(30.0)
+    for edited, is_moved in (
+        (replace(db, name="database"), True),
+        (replace(db, image="img:latest"), True),
+        (replace(db, name="client", mounts=()), False),
+    ):
+        plan = deploy(cluster, host, replace(shop(), services=(edited, web)), dry_run=True)
+        assert [row["service"] for row in plan.get("moved_tags", ())] == [edited.name] * is_moved

@@ -1,7 +1,7 @@
-"""Finds the images that wrote the data of services which a deploy brings back, for example after ``gary remove``.
+"""Finds the images that wrote the data of services which a deploy adds, after a removal or a new name.
 
 The hosts with a removed application's data have recorded them (``retained_records``). A host tells an image only to a
-node that knows the service's name and that of its image.
+node that knows the name of that image, and that of the service or its data.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each, older_version
 from gary.core.deployments.data.data_places import stored_data
-from gary.core.deployments.data.retained_records import last_version
+from gary.core.deployments.data.retained_records import image_key, last_version
 from gary.core.deployments.documents.state import State
+from gary.core.path_search import salted_hash
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
-from gary.spec import Pin, Spec, pin_from_json
-from gary.spec.pinning import has_same_image_name, image_key
+from gary.spec import Pin, Service, Spec, pin_from_json, sources
 
 ANSWER_WAIT_S: Final = 5.0
 _SINCE: Final = (0, 18)
@@ -30,7 +30,10 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
     """Return them by service, for those of ``spec`` that ``state`` does not run. Raises ``CommandError``."""
     if state.spec is not None:
         return dict(_in_document(state, spec))
-    id, names = here.enrolment.id_of(spec.name), {image_key(service): service.name for service in spec.services}
+    id, names = here.enrolment.id_of(spec.name), dict[str, list[str]]()
+    for service in spec.services:
+        for key in _keys_of(service):
+            names.setdefault(key, []).append(service.name)
     owners = [node for node in here.cluster.owners(id) if node in here.cluster.alive]
     nodes = sorted({*owners, here.node} if here.retained_data.of(id) else owners)
     replies = await ask_each(here, nodes, ops.EARLIER_IMAGES, {"id": id, "keys": sorted(names)}, ANSWER_WAIT_S)
@@ -42,8 +45,9 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
                     continue  # It has recorded no images.
                 raise reply
             found += [
-                (int(since), int(turn), names[key], pin_from_json(json.loads(pin)))
+                (int(since), int(turn), name, pin_from_json(json.loads(pin)))
                 for key, pin, since, turn in reply["images"]
+                for name in names[key]
             ]
         except (CommandError, ValueError, LookupError, TypeError) as error:
             host = here.cluster.display_name(node)
@@ -53,14 +57,28 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
 
 
 def _in_document(state: State, spec: Spec) -> Iterator[tuple[str, Pin]]:
-    homes = set(map(service_of, stored_data(state)))
-    for service in spec.services:
-        if service.name in homes and service.name not in state.services:
-            before = last_version(state, service.name)
-            if before is not None and before.pin is not None and has_same_image_name(before, service):
+    for service in (each for each in spec.services if each.name not in state.services):
+        for slot, home in sorted(stored_data(state).items()):
+            before = last_version(state, service_of(slot))
+            if before and before.pin and _keys_of(service) & _keys(image_key(before), before.name, *home.sources):
                 yield service.name, before.pin
 
 
+def _keys_of(service: Service) -> set[str]:
+    return _keys(image_key(service), service.name, *sources(service))
+
+
+def _keys(image: str, *names: str) -> set[str]:
+    """A service gets earlier data by its own name, or by that of a volume or path."""
+    return {salted_hash(image, name) for name in names}
+
+
 async def answer(here: CommandedNode, command: Command) -> Json:
-    homes = (home for home in here.retained_data.of(command["id"]) if home.image_key in command["keys"] and home.pin)
-    return {"images": [[home.image_key, home.pin, home.since, home.turn] for home in homes]}
+    return {
+        "images": [
+            [key, home.pin, home.since, home.turn]
+            for home in here.retained_data.of(command["id"])
+            if home.pin
+            for key in sorted(_keys(home.image_key, service_of(home.slot), *home.sources).intersection(command["keys"]))
+        ]
+    }

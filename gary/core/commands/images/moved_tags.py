@@ -9,21 +9,22 @@ from dataclasses import replace
 
 from gary.core.commands.command import Json
 from gary.core.commands.images.tags import ResolvedImage
+from gary.core.deployments.data.retained_records import image_key
 from gary.core.deployments.documents.state import State
 from gary.identity import service_of
 from gary.spec import MountType, Origin, Pin, Service, sources
 from gary.spec.caches import is_cache
 from gary.spec.host_data import is_system_path
-from gary.spec.pinning import has_same_image_name, is_same_image
+from gary.spec.pinning import is_same_image
 
 
 def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None = None) -> Json | None:
     """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet.
 
-    ``earlier``: the image that wrote the data, if the service was removed since.
+    ``earlier``: the image that wrote the data, if the service was removed or renamed since.
     """
     before, pin = replace(service, pin=earlier) if earlier else state.services.get(service.name), resolved.pin
-    if before is None or pin is None or not has_same_image_name(before, service):
+    if before is None or pin is None or image_key(before) != image_key(service):
         return None
     if earlier is None and not _has_data(state, before):
         return None

@@ -13,10 +13,11 @@ from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.path_search import salted_hash
 from gary.identity import NodeId, index_of, service_of
 from gary.spec import Service, pin_to_json
 from gary.spec.hostnames import is_hostname
-from gary.spec.pinning import image_key
+from gary.transfer.image_identity import short_name
 
 _NO_SERVICE = "+"
 """The service in the record of a volume that no slot's home record lists."""
@@ -68,6 +69,11 @@ def last_version(state: State, name: str) -> Service | None:
     newest_first = sorted(state.specs, key=lambda generation: generation.order, reverse=True)
     versions = (state.specs[generation].service(name) for generation in newest_first)
     return state.services.get(name) or next(filter(None, versions), None)
+
+
+def image_key(service: Service) -> str:
+    """Return a hash of the image that the service asks for, however its name is spelled."""
+    return salted_hash(service.platform, short_name(service.image))
 
 
 def _with_image(state: State, home: Home) -> Home:
