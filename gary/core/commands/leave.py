@@ -56,6 +56,7 @@ async def leave(here: CommandedNode, command: Command) -> Json:
     else:
         here.events.tell("leave", "moving this node's replicas to other nodes")
         _announce_copies(here, command.responder)
+        _announce_kept_data(here, command.responder)
         _remove_drills(here, command.responder)
     try:
         await _wait_until_empty(here, command, handovers)
@@ -89,6 +90,17 @@ def _remove_drills(here: CommandedNode, responder: Responder) -> None:
             draft.remove(instance)
         deployment.write(draft, here.clock.now)
         here.evaluate(deployment.id)
+
+
+def _announce_kept_data(here: CommandedNode, responder: Responder) -> None:
+    """No move takes it along, and no deploy starts without it unless the user says so."""
+    homes = (home for id in here.retained_data.deployments for home in here.retained_data.of(id) if not home.node)
+    if names := sorted({name for home in homes for name in home.sources or ["anonymous volumes"] * home.is_adopted}):
+        message = (
+            f"warning: the data of removed applications stays on this host ({listed(names)}); a later deploy waits for "
+            "it until you run 'gary release'"
+        )
+        responder.item({"message": message})
 
 
 def _announce_copies(here: CommandedNode, responder: Responder) -> None:

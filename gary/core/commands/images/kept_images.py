@@ -37,9 +37,7 @@ async def keep(
     if earlier is not None:
         if earlier.origin is Origin.PUBLIC:
             return ResolvedImage(earlier)
-        message = (
-            f"cannot keep the image of {service.name}: it is not deployed, and its image is not public"
-        )
+        message = f"cannot keep the image of {service.name}: it is not deployed, and its image is not public"
         image = f"'image: {service.image}@{earlier.digest}'" if earlier.digest else "the old version"
         raise CommandError(ErrorCode.REFUSED, message, f"set {image} in the file; nothing was deployed")
     before = state.services[service.name]

@@ -219,6 +219,9 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
 
 
 def _not_responding(node: NodeId, view: ClusterView) -> Problem:
+    if node in view.left:
+        fix = "add the host again, or see 'gary release --help'"
+        return Problem(node, ProblemCode.NODE_NOT_RESPONDING, "the node is no longer in the cluster", fix)
     cause = f"the node is not responding{last_overload(node, view)}"
     return Problem(node, ProblemCode.NODE_NOT_RESPONDING, cause, _CHECK_HOST)
 
