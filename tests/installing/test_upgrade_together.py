@@ -51,6 +51,7 @@ def by_hand(hosts, laptop, package):
         host.run("apt-get install --yes --no-install-recommends /new.deb")
         assert host.run("systemctl is-active gary || true").strip() == "inactive"
     in_parallel(lambda host: host.run("systemctl enable --now gary"), hosts)
+    in_parallel(lambda host: host.until("gary nodes"), hosts)
 
 
 def web_containers(hosts):
