@@ -108,7 +108,7 @@ def load_image(host):
 def leftovers(host):
     return host.run("""
         findmnt --list --noheadings --output TARGET | grep gary || true
-        ps -eo comm | grep -E 'gary|wireguard-go|postgres|docker-proxy' || true
+        ps -eo comm | grep -v ^kworker | grep -E 'gary|wireguard-go|postgres|docker-proxy' || true
         { nft list tables; iptables --list-rules; } | grep '^table.*gary\\|GARY-' || true
         ip -brief link show type veth | grep gary || true
         find /usr/bin /usr/lib /run /etc/systemd -maxdepth 3 -name '*gary*'
