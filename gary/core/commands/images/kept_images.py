@@ -27,7 +27,7 @@ _ID = matching(limits.DIGEST, "a full image ID")
 
 
 async def keep(
-    here: CommandedNode, state: State, request: ImageRequest, running: RunningImage | None, earlier: Pin | None = None
+    here: CommandedNode, state: State, request: ImageRequest, running: RunningImage | None, earlier: Pin | None
 ) -> ResolvedImage:
     """Return the image that is ``running``, or else the ``earlier`` or the deployed one. Raises ``CommandError``."""
     service = request.service

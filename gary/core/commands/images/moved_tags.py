@@ -18,7 +18,7 @@ from gary.spec.host_data import is_system_path
 from gary.spec.pinning import is_same_image
 
 
-def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None = None) -> Json | None:
+def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None) -> Json | None:
     """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet.
 
     ``earlier``: the image that wrote the data, if the service was removed or renamed since.
