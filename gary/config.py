@@ -19,11 +19,11 @@ from ipaddress import IPv4Network, ip_address
 from pathlib import Path
 from typing import Any, cast
 
-from gary.errors import ConfigError, ConfigProblem
-from gary.filesystem import exists
-from gary.host_and_port import join_address, split_address
-from gary.shell_commands import shell_command
-from gary.text_files import TextFileError, is_missing, read_text
+from gary.model.errors import ConfigError, ConfigProblem
+from gary.system.filesystem import exists
+from gary.text.host_and_port import join_address, split_address
+from gary.text.shell_commands import shell_command
+from gary.text.text_files import TextFileError, is_missing, read_text
 
 DEFAULT_PORT = 7946
 DEFAULT_NETWORK_PORT = 51820
@@ -702,7 +702,7 @@ def _read_file(
     if not requested and is_missing(DEFAULT_FILE):
         return "gary.toml", {}
     # Imported late: the agent process receives its settings as JSON and never reads the file.
-    from gary.toml_files import parse_toml
+    from gary.text.toml_files import parse_toml
 
     path = Path(str(requested or DEFAULT_FILE))
     try:

@@ -6,8 +6,17 @@ interface, and ``gossip.testing`` has the contract tests for other implementatio
 """
 
 from gossip.config import PROFILES, SwimConfig
-from gossip.directory import Advertisement, Directory, Publication
-from gossip.effects import (
+from gossip.errors import (
+    AdvertisementTooLarge,
+    BadFrame,
+    GossipError,
+    InvalidConfig,
+    NewsTooLarge,
+    TransportError,
+    UnknownTransport,
+)
+from gossip.membership.directory import Advertisement, Directory, Publication
+from gossip.membership.effects import (
     AdvertisementChanged,
     CancelTimer,
     Deliver,
@@ -26,22 +35,13 @@ from gossip.effects import (
     Timer,
     TimerKind,
 )
-from gossip.errors import (
-    AdvertisementTooLarge,
-    BadFrame,
-    GossipError,
-    InvalidConfig,
-    NewsTooLarge,
-    TransportError,
-    UnknownTransport,
-)
-from gossip.layered_dict import Layered
-from gossip.member import Claim, Incarnation, Member, Status
-from gossip.messages import VERSIONS, VersionRange
-from gossip.roll import Roll
-from gossip.round_trips import RoundTrip
-from gossip.suspicion import Evidence
-from gossip.swim import Swim
+from gossip.membership.layered_dict import Layered
+from gossip.membership.member import Claim, Incarnation, Member, Status
+from gossip.membership.messages import VERSIONS, VersionRange
+from gossip.membership.roll import Roll
+from gossip.membership.round_trips import RoundTrip
+from gossip.membership.suspicion import Evidence
+from gossip.membership.swim import Swim
 from gossip.transport import Lane, Peer, Receiver, Transport, TransportConfig, TransportFactory, load_transport
 
 __all__ = [

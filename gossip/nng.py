@@ -2,7 +2,7 @@
 
 The probe lane listens on the configured port P and the bulk lane on P + 1. Addresses give only P. Each socket is in
 nng's polyamorous mode and serves any number of peers, and each connection (a pipe, in nng's terms) carries both
-directions. ``gossip.connections`` manages the connections; this module has only the nng-specific code.
+directions. ``gossip.connections.pool`` manages the connections; this module has only the nng-specific code.
 
 nng reports opened and closed connections on its own threads, and those callbacks only hand over to the event loop. A
 dial blocks a worker thread, because only a blocking dial reports a refused connection. The event loop enforces the
@@ -27,16 +27,16 @@ from typing import Any
 
 import pynng as untyped_pynng
 
-from gossip import framing
-from gossip.connections import BATCH_BYTES, LaneConnections
-from gossip.dialler import Dial, Dialler, advertised_address, join_address, split_address
+from gossip.connections import framing
+from gossip.connections.dialler import Dial, Dialler, advertised_address, join_address, split_address
+from gossip.connections.framing import Hello
+from gossip.connections.handshake_limiter import HandshakeLimiter
+from gossip.connections.nng_dates import ignore_dates
+from gossip.connections.nng_endpoints import Endpoints
+from gossip.connections.pool import BATCH_BYTES, LaneConnections
+from gossip.connections.tcp_cork import Corks
+from gossip.connections.tcp_sockets import TcpSockets, TcpState
 from gossip.errors import TransportError
-from gossip.framing import Hello
-from gossip.handshake_limiter import HandshakeLimiter
-from gossip.nng_dates import ignore_dates
-from gossip.nng_endpoints import Endpoints
-from gossip.tcp_cork import Corks
-from gossip.tcp_sockets import TcpSockets, TcpState
 from gossip.traffic import Traffic
 from gossip.transport import (
     NOT_GARY,
@@ -140,7 +140,7 @@ class _Tls:
 
 
 class _Socket:
-    """A wrapper around one nng pair socket that implements ``gossip.pipes.Link``."""
+    """A wrapper around one nng pair socket that implements ``gossip.connections.pipes.Link``."""
 
     def __init__(self, lane: Lane, frame_size_bytes_max: int, tls: _Tls | None) -> None:
         self._pynng = pynng.Pair1(

@@ -17,7 +17,7 @@ from collections.abc import Coroutine, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
-from gossip.dialler import advertised_address, join_address, split_address
+from gossip.connections.dialler import advertised_address, join_address, split_address
 from gossip.errors import PeerUnreachable, TransportError
 from gossip.traffic import Traffic
 from gossip.transport import GUEST, GUEST_GONE, Credentials, Lane, Peer, Receiver, TransportConfig

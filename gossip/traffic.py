@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from typing import Final
 
-from gossip.rate_limit import RateLimit
+from gossip.membership.rate_limit import RateLimit
 from gossip.transport import Peer, TransportConfig
 
 COUNTERS: Final = (

@@ -1,7 +1,7 @@
 """The frames that wait on one lane while the network is cut, and when the transport gets them through.
 
 TCP retransmits with exponential backoff, and a dial repeats its SYN every second. The timers of the nng transport come
-on top of that (``gossip.stalls``, ``gossip.recovery``), and its own constants are used here.
+on top of that (``gossip.connections.stalls``, ``gossip.connections.recovery``), and its own constants are used here.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from gossip import Lane, Peer, TransportConfig, recovery
-from gossip.dialler import DIAL_TIMEOUT_S
-from gossip.framing import WINDOW
+from gossip import Lane, Peer, TransportConfig
+from gossip.connections import recovery
+from gossip.connections.dialler import DIAL_TIMEOUT_S
+from gossip.connections.framing import WINDOW
 from simulations.clock import Clock
 
 RETRANSMIT_S: Final = 0.2

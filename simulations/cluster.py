@@ -13,23 +13,23 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol
 
-from gary import formats
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
+from gary.core.access.trust.state import found, founding_writes
 from gary.core.agent import Agent, Settings
-from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refused
 from gary.core.client.operator import Operator
 from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOCH
 from gary.core.io.certificate_requests import CaCreated
 from gary.core.io.effects import Effect, Reply
 from gary.core.io.io_requests import IoFailure
-from gary.core.node_profile import decode_profile
-from gary.core.stored.stored_records import put_cluster, put_epoch, put_seed, put_settled
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
-from gary.core.trust.state import found, founding_writes
-from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
-from gary.identity import NodeId
+from gary.core.nodes.agent_restart_grace import WAIT_S
+from gary.core.nodes.node_profile import decode_profile
+from gary.core.storage.stored_records import put_cluster, put_epoch, put_seed, put_settled
+from gary.model import formats
+from gary.model.errors import CommandError, ErrorCode, StorageFailed, error_in
+from gary.model.identity import NodeId
 from gary.network.memory import MemoryNetwork
-from gary.operations import OPERATIONS, Caller
+from gary.protocol.operations import OPERATIONS, Caller
 from gary.runtime.base import Capacity, Container, ContainerState
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import Spec, to_json

@@ -16,7 +16,6 @@ from typing import Any, Final
 
 from gary.core.agent import Agent
 from gary.core.commands.doctor.host import FREE_BYTES_LOW
-from gary.core.host_checks import StartCanary
 from gary.core.io.directory_requests import InspectDirectories
 from gary.core.io.effects import (
     Alarm,
@@ -65,15 +64,16 @@ from gary.core.io.io_requests import (
     WatchPaths,
 )
 from gary.core.io.project_requests import StopOthers
-from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
-from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
-from gary.errors import StorageFailed
-from gary.host_faults import HostFault
-from gary.identity import NodeId
+from gary.core.nodes.host_checks import StartCanary
+from gary.core.storage.stored_records import KNOWN_HOSTS, PRESENT_AT
+from gary.daemon.host.host_diagnostics import DIAL_TIMEOUT_S
+from gary.model.errors import StorageFailed
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Container, LogChunk, StartRequest, Volume
-from gary.runtime.docker_volumes import with_image_volumes
+from gary.runtime.docker.volumes import with_image_volumes
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.runtime.other_containers import OtherWriter
 from gary.storage.base import DeleteRecord, PutRecord, Write
@@ -111,10 +111,10 @@ JOIN_TIMEOUT_S = 10.0
 UNANSWERED = "the docker engine does not answer: no answer within"
 OPERATE_S_MAX = 120.0
 LOOK_S_MAX = 30.0
-"""How long the real Docker client (``gary.runtime.docker``) waits for an engine that hangs."""
+"""How long the real Docker client (``gary.runtime.docker.runtime``) waits for an engine that hangs."""
 
 NOTICE_S = {HostFault.ENGINE_NOT_RESPONDING: 18.0, HostFault.DATA_UNWRITABLE: 20.0}
-"""The longest time in which ``gary.daemon.host_watch`` notices each fault."""
+"""The longest time in which ``gary.daemon.host.host_watch`` notices each fault."""
 CANARY_S = 0.3
 
 LONG_TIMER_S = 3600.0

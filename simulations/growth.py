@@ -18,7 +18,7 @@ from types import ModuleType
 from typing import Final
 
 from gossip import Claim, Incarnation, Lane, Member, MemberChanged, Send, Status, Swim, SwimConfig
-from gossip.messages import Join, Records, Welcome, decode, encode, frame, frame_head
+from gossip.membership.messages import Join, Records, Welcome, decode, encode, frame, frame_head
 from simulations.gossip_cluster import CLUSTER, Agent, Swarm, address_of, node_id
 
 SIZES: Final = (100, 300, 1000, 3000, 10_000)

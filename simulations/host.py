@@ -6,13 +6,13 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
 from gary.core.host.host_policy import VOTE_ONLY, Policy
 from gary.core.io.data_requests import GroupNames
 from gary.core.io.effects import Reply
-from gary.host_faults import HostFault
-from gary.identity import NodeId
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
+from gary.network.cluster_socket.base import Listing
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Container, StartRequest
 from gary.runtime.memory import MemoryEngine

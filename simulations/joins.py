@@ -6,9 +6,9 @@ import random
 from dataclasses import dataclass
 from typing import Final
 
+from gary.core.access.trust.ledger_entries import root_name
 from gary.core.io.effects import Reply
-from gary.core.trust.ledger_entries import root_name
-from gary.errors import StorageFailed
+from gary.model.errors import StorageFailed
 from gary.storage.base import Table
 from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster

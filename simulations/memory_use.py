@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.core.agent import Agent
 from gary.core.host.memory_room import MIB, MemorySample
-from gary.identity import service_of
+from gary.model.identity import service_of
 from gary.runtime.base import Container, ContainerState
 from simulations.cluster import Cluster
 from simulations.host import Host

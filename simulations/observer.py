@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import PromiseState, State
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.storage.base import Table
 from simulations.checkers.expected import expected_slots

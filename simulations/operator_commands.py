@@ -11,9 +11,9 @@ from typing import Any, Protocol
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.client.operator import Operator
 from gary.core.io.effects import Effect, Reply
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol.operations import OPERATIONS
 from gary.spec import Origin, Pin, from_json
 from gary.transfer.base import Content, Ticket
 from simulations.cluster import Cluster, reply_items

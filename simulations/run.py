@@ -11,7 +11,7 @@ from pathlib import Path
 
 from gary import __version__
 from gary.core.agent import Agent
-from gary.identity import Slot
+from gary.model.identity import Slot
 from gary.spec import Spec, to_json
 from gary.spec.external import external_files
 from simulations.build import build, has_replication

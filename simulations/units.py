@@ -10,7 +10,7 @@ import re
 from decimal import Decimal
 from typing import Annotated, Final, TypeAlias
 
-from gary.printable import is_utf8
+from gary.text.printable import is_utf8
 
 _DURATIONS: Final = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _SIZES: Final = {"B": 1, "KB": 1000, "MB": 1000**2, "GB": 1000**3, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}

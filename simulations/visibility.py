@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gossip import Layered
 from simulations.host import Host
 

@@ -17,7 +17,7 @@ import pytest
 from hypothesis import settings
 
 from gary.cli import OBJECTS_PER_COLLECTION
-from gary.cli.key_file import VARIABLE
+from gary.cli.access.key_file import VARIABLE
 from tests.examples import EXAMPLES
 from tests.gate import pytest_itemcollected  # noqa: F401 (a hook)
 

@@ -14,10 +14,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.dashboard.feeds import Agents
 from gary.cli.dashboard.server import serving
-from gary.operations import Operation
+from gary.protocol.operations import Operation
 from gary.spec import Partition, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host

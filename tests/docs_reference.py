@@ -18,7 +18,7 @@ from typer.main import get_command
 from gary.api.server import STATUS
 from gary.cli.app import app
 from gary.config import SETTING_NAMES, AgentConfig
-from gary.operations import Trait
+from gary.protocol.operations import Trait
 from simulations.faults.catalogue import KINDS
 from simulations.lifeguard_report import Result, accuracy_markdown, cost_markdown, from_json
 from simulations.report.text import summary

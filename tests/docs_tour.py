@@ -25,12 +25,12 @@ from typing import Protocol
 
 from typer.testing import CliRunner
 
-from gary import operations as ops
+from gary.cli.access.key_file import VARIABLE
 from gary.cli.app import app
-from gary.cli.client import UnixConnection
+from gary.cli.connection.client import UnixConnection
 from gary.cli.demo.cluster import DemoAgent, DemoCluster, free_ports
 from gary.cli.demo.engines import ProcessEngine
-from gary.cli.key_file import VARIABLE
+from gary.protocol import operations as ops
 from tests import docs_orders
 from tests.engines.engines import missing_for_engines
 

@@ -26,20 +26,20 @@ MAY_IMPORT = {
     "simulations": {"simulations", "gary", "gossip", "crdt"},
 }
 ONLY_IN = {
-    "pynng": ("gossip/nng.py", "gossip/nng_dates.py", "gossip/nng_endpoints.py"),
+    "pynng": ("gossip/nng.py", "gossip/connections/nng_dates.py", "gossip/connections/nng_endpoints.py"),
     "automerge": ("crdt/",),
-    "aiodocker": ("gary/runtime/docker_connection.py",),
+    "aiodocker": ("gary/runtime/docker/connection.py",),
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),
     "prometheus_client": ("gary/api/exposition.py",),
     "sqlite3": ("gary/storage/sqlite.py",),
-    "nacl": ("gary/core/trust/keys.py",),
+    "nacl": ("gary/core/access/trust/keys.py",),
     "matplotlib": ("simulations/plots.py",),
     "joblib": ("simulations/trials.py",),
     "cronsim": ("gary/spec/schedules.py",),
-    "apprise": ("gary/daemon/notifier.py",),
-    "requests": ("gary/daemon/notifier.py",),
+    "apprise": ("gary/daemon/notifications/notifier.py",),
+    "requests": ("gary/daemon/notifications/notifier.py",),
     "dask": ("simulations/trials.py",),
 }
 """The files that may import each third-party package. A path that ends with a slash includes everything under it."""
@@ -127,7 +127,12 @@ def test_cores_import_no_clock_randomness_or_io() -> None:
 
 ADAPTER_INTERFACES = {
     *(f"gary.{name}.base" for name in ("cluster_socket", "data", "network", "runtime", "storage", "transfer")),
-    *("gary.data.snapshots", "gary.runtime.errors", "gary.runtime.other_containers", "gary.transfer.image_identity"),
+    *(
+        "gary.volumes.replication.snapshots",
+        "gary.runtime.errors",
+        "gary.runtime.other_containers",
+        "gary.transfer.images.image_identity",
+    ),
 }
 """All that the core may import from Gary's other packages, except ``gary.spec``."""
 IO_MODULES = (NOT_IN_CORES - {"time", "datetime"}) | {"os", "shutil", "ctypes", "aiohttp"}
@@ -255,17 +260,25 @@ def test_a_second_reader_or_writer_of_the_data_records_is_noticed(code: str) -> 
 def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
-        *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
-        *("aiohttp.web_app", "aiohttp.web_urldispatcher", "gary.engine.containers"),
-        *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
-        *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
-        *("apprise", "requests", "gary.core.notifications", "gary.daemon.notifications"),
-        *("gary.daemon.floating_addresses", "gary.daemon.projects", "gary.daemon.data_host"),
+        *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backups.restic"),
+        *("aiohttp.web_app", "aiohttp.web_urldispatcher", "gary.docker_client.containers"),
+        *(
+            "gary.core.replication.participant",
+            "gary.daemon.replication.fence",
+            "gary.daemon.replication.snapshot_host",
+        ),
+        *("gary.core.commands.doctor.facts", "gary.core.commands.status.placement_facts"),
+        *("apprise", "requests", "gary.core.notifications", "gary.daemon.notifications.delivery"),
+        *(
+            "gary.daemon.networks.floating_addresses",
+            "gary.daemon.containers.projects",
+            "gary.daemon.volumes.data_host",
+        ),
         *("gary.core.io.backup_requests", "gary.core.io.snapshot_requests"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "
-        "[importlib.import_module(name) for name in ('gossip.nng', 'gary.runtime.docker', 'gary.runtime.process')]; "
+        "[importlib.import_module(name) for name in ('gossip.nng', 'gary.runtime.docker.runtime', 'gary.runtime.process')]; "
         f"print(sorted({useless!r} & set(sys.modules)))"
     )
     ended = subprocess.run(

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.failover.records import SavedGroup
+from gary.core.replication.failover.records import SavedGroup
 
 CORE = Path(__file__).parents[1] / "gary" / "core"
-PACKAGES = ("replication/", "failover/")
-USES_REPLICATION = re.compile(r"core\.replication|core\.failover|replicator")
+PACKAGES = "replication/"
+USES_REPLICATION = re.compile(r"core\.replication|replicator")
 PATHS_TO_STATE = {"replicator", "group", "_group", "local", "lease", "candidacy", "outbox"}
 """The names through which other packages reach replication's objects."""
 MUTATORS = {"add", "append", "clear", "discard", "extend", "insert", "pop", "popitem", "remove", "setdefault", "update"}

@@ -22,17 +22,18 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from typer.main import get_command
 
-from gary import formats
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
+from gary.core.access.trust import join_request
 from gary.core.backups.catalog import MANIFEST_FORMAT
 from gary.core.deployments.scheduling.failover_delay import failover_delay_s
-from gary.core.node_profile import PROTOCOL
-from gary.core.trust import join_request
+from gary.core.nodes.node_profile import PROTOCOL
+from gary.model import formats
 from gary.runtime import process_records
-from gossip import VERSIONS, framing
+from gossip import VERSIONS
+from gossip.connections import framing
 from simulations import result, trace
 from tests.docs_reference import BLOCKS, DOCS, REFERENCE, written
 from tests.docs_tour import (
@@ -109,11 +110,11 @@ def test_documented_format_versions_match_the_code() -> None:
         "gary/spec/codec.py": formats.READS,
         "gary/storage/": formats.READS,
         "gary/runtime/process_records.py": process_records.FORMAT,
-        "gary/core/node_profile.py": PROTOCOL,
-        "gossip/messages.py": VERSIONS.highest,
-        "gossip/framing.py": framing.VERSION,
-        "gary/core/trust/join_request.py": join_request.VERSION,
-        "gary/operations.py": max(int(route.path[2]) for route in ROUTES),
+        "gary/core/nodes/node_profile.py": PROTOCOL,
+        "gossip/membership/messages.py": VERSIONS.highest,
+        "gossip/connections/framing.py": framing.VERSION,
+        "gary/core/access/trust/join_request.py": join_request.VERSION,
+        "gary/protocol/operations.py": max(int(route.path[2]) for route in ROUTES),
         "gary/core/backups/catalog.py": MANIFEST_FORMAT,
         "simulations/trace.py": trace.FORMAT,
         "simulations/result.py": result.FORMAT,
@@ -291,7 +292,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
         "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),
-        "sockets": ("gary/cluster_socket/http_server.py",),
+        "sockets": ("gary/network/cluster_socket/http_server.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),
     }
     missing = []

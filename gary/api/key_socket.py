@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable
 
 from gary.api.connections import Limits
 from gary.api.server import Answer, Arguments, Commands
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 
 KEY_SOCKET_LIMITS = Limits(connections_max=64, tunnels_max=64)
 """They are separate from those of the agent's own socket, so that this one's clients cannot block it."""

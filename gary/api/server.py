@@ -35,11 +35,11 @@ from aiohttp.web_server import Server
 
 from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
-from gary.arguments import read_fields
 from gary.config import ControlSocket
-from gary.errors import CommandError, ErrorCode, SocketUnusable
-from gary.host_and_port import split_address
-from gary.operations import OPERATIONS, Operation, Trait
+from gary.model.errors import CommandError, ErrorCode, SocketUnusable
+from gary.protocol.arguments import read_fields
+from gary.protocol.operations import OPERATIONS, Operation, Trait
+from gary.text.host_and_port import split_address
 from gary.transfer.pacer import Pacer
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024

@@ -7,7 +7,7 @@ import mmap
 import socket
 from contextlib import suppress
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.transfer.pacer import Pacer
 from gary.transfer.protocol import GREETING, READ_TIMEOUT_S, describe_connect_error
 

@@ -13,8 +13,8 @@ import stat
 from pathlib import Path
 
 from gary.config import SOCKET_MODE, ControlSocket
-from gary.errors import SocketUnusable
-from gary.shell_commands import shell_command
+from gary.model.errors import SocketUnusable
+from gary.text.shell_commands import shell_command
 
 DIRECTORY_MODE = 0o755
 BACKLOG = 1024

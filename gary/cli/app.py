@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from gary import __version__
-from gary.cli.agent_choice import AgentChoice
+from gary.cli.connection.agent_choice import AgentChoice
 from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.cli.options import CHOICE
 from gary.cli.suggestions import Commands
 from gary.cli.terminal import print_stdout, suggesting
 from gary.config import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 
 _LINUX_COMMANDS = ("agent", "demo")
 _LOCAL_COMMANDS = (*_LINUX_COMMANDS, "simulate")

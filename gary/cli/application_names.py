@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 
-from gary import operations as ops
-from gary.cli.client import Answer, Client, brief_status
+from gary.cli.connection.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.core.commands.node_names import listed
-from gary.errors import CommandError, ErrorCode
-from gary.operations import Operation
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
+from gary.text.shell_commands import shell_command
 
 SEARCHED_MAX = 20
 """With more applications than this, the CLI does not search them for a service name, as each takes a request."""

@@ -1,4 +1,8 @@
-"""The list of subcommands. A command's module is imported only when it is used, so that every command starts fast."""
+"""The list of subcommands. A command's module is imported only when it is used, so that every command starts fast.
+
+These modules import what is slow to load inside the command. They do not use ``from __future__ import annotations``:
+Typer would compile each annotation several times.
+"""
 
 from __future__ import annotations
 
@@ -87,19 +91,35 @@ GROUPS = {
 }
 """The sections of ``gary --help``, with a sentence about each command that fits a terminal of 80 columns."""
 LISTED = [name for group in GROUPS.values() for name in group]
-_NAMES = (*LISTED, "complete")
-_SHARED = {
-    "undrain": "drain",
-    "start": "stop",
+_FOLDERS = {
+    "access": "ca expel grant invite key rotate secret",
     "backups": "backup",
-    "restore": "backup",
-    "complete": "completion",
-    "uninstall": "setup",
+    "connection": "context",
+    "containers": "cp exec logs port_forward run",
+    "deploy": "deploy history remove restart rollback scale stop",
+    "doctor": "doctor",
+    "drills": "drill",
+    "networks": "endpoints https network",
+    "nodes": "agent drain join leave nodes rebalance upgrade version",
+    "notifications": "notify",
+    "replication": "export_data promote snapshots",
+    "status": "events promises ps stats status what_if",
+    "volumes": "accept move release volumes",
+}
+"""The modules in each folder that are named after their command."""
+_PLACES = {
+    **{name.replace("_", "-"): f"{folder}.{name}" for folder, names in _FOLDERS.items() for name in names.split()},
+    **dict.fromkeys(("backups", "restore"), "backups.backup"),
+    **dict.fromkeys(("complete", "completion"), "completion"),
+    **dict.fromkeys(("setup", "uninstall"), "setup.command"),
+    "dashboard": "dashboard.command",
+    "demo": "demo",
+    "simulate": "simulate",
+    "start": "deploy.stop",
+    "undrain": "nodes.drain",
 }
 
-MODULES = {name: f"gary.cli.commands.{_SHARED.get(name, name).replace('-', '_')}" for name in _NAMES} | {
-    "demo": "gary.cli.demo"
-}
+MODULES = {name: f"gary.cli.{_PLACES[name]}" for name in (*LISTED, "complete")}
 """The module that declares each command, in the order of the help."""
 
 

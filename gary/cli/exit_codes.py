@@ -10,8 +10,8 @@ from typing import NoReturn, ParamSpec
 import typer
 
 from gary.cli.terminal import discard_stdout, print_json, print_stderr, with_global_options
-from gary.errors import CommandError, ConfigError, ErrorCode, GaryError
-from gary.reasons import describe
+from gary.model.errors import CommandError, ConfigError, ErrorCode, GaryError
+from gary.model.reasons import describe
 
 FAILED = 1
 """The exit code for an operation that failed, or a deployment that did not become healthy."""

@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
-from gary.cli.slot_labels import SlotLabels
+from gary.cli.output.slot_labels import SlotLabels
 from gary.cli.terminal import renaming_slots
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
+from gary.protocol import operations as ops
 
 CHOICE = "gary.choice"
 """The key of the command's ``AgentChoice`` in ``Context.meta``."""

@@ -13,8 +13,8 @@ from typer.core import TyperGroup
 
 from gary.cli.command_table import GROUPS, LISTED, CommandTable
 from gary.cli.exit_codes import BAD_INPUT, fail
-from gary.printable import printable
-from gary.shell_commands import shell_command
+from gary.text.printable import printable
+from gary.text.shell_commands import shell_command
 
 _UsageError: Any = BadParameter.__base__
 """The base class of usage errors, which Typer does not export."""

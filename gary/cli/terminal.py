@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, TextIO
 
-from gary.cli.wrapping import wrapped
-from gary.errors import CommandError, ErrorCode
-from gary.printable import printable
-from gary.shell_commands import with_invocation
+from gary.cli.output.wrapping import wrapped
+from gary.model.errors import CommandError, ErrorCode
+from gary.text.printable import printable
+from gary.text.shell_commands import with_invocation
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -145,7 +145,7 @@ def show(*renderables: RenderableType) -> None:
     """Print tables or text to stdout, fitted to the terminal. Output to a file or a pipe is not wrapped."""
     from rich.console import Group
 
-    from gary.cli.escaping_console import EscapingConsole
+    from gary.cli.output.escaping_console import EscapingConsole
 
     if sys.stdout.isatty():
         # Not cropped: a command that is meant to be copied may be wider than the terminal.
@@ -165,7 +165,7 @@ def stderr_console() -> Console:
 
 
 def _console(stream: TextIO) -> Console:
-    from gary.cli.escaping_console import EscapingConsole
+    from gary.cli.output.escaping_console import EscapingConsole
 
     if isinstance(stream, io.TextIOWrapper):
         stream.reconfigure(errors="backslashreplace")

@@ -34,7 +34,6 @@ from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.syntax_hints import with_syntax_hints
 from gary.compose.tree import Entry, Node, Table, entries_under, under
-from gary.shell_commands import shell_command
 from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.floating_addresses import address_faults
 from gary.spec.host_data import source_of
@@ -51,6 +50,7 @@ from gary.spec.networks import network_faults
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import replication_faults
 from gary.spec.schedule_faults import schedule_faults
+from gary.text.shell_commands import shell_command
 
 Warn = Callable[[ComposeError], None]
 

@@ -16,7 +16,7 @@ from gary.compose.readers import host_path, is_null, pairs, parsed, read_list, s
 from gary.compose.secrets_and_configs import Declared, reference
 from gary.compose.service import ServiceContext
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from gary.spec import FileKind, RuntimeName, Service
 from gary.spec.platforms import platform
 

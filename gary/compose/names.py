@@ -12,7 +12,7 @@ from typing import Final
 
 from gary.compose.errors import Problems, WarnAt
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, under, with_value
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from gary.spec.limits import HOST_NAME, NAME
 from gary.spec.model import Alias, RuntimeName, Service
 

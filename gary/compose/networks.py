@@ -16,7 +16,7 @@ from gary.compose.names import WRITTEN_NAME_RULE
 from gary.compose.readers import is_null, items, pairs, parsed, read_list, table, text
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag, integer
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NETWORK_MODES
 from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service
 from gary.spec.networks import parse_subnet

@@ -11,7 +11,7 @@ from gary.compose import values
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems
 from gary.compose.tree import Items, Node, Table, Text
 from gary.spec.limits import SIZE_BYTES_MAX
-from gary.text_files import TextFileError, read_text
+from gary.text.text_files import TextFileError, read_text
 
 T = TypeVar("T")
 

@@ -39,7 +39,7 @@ from gary.compose.service_references import volumes_from_mounts, with_network_of
 from gary.compose.settings import read_settings
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from gary.spec import templates
 from gary.spec.floating_addresses import checked_address
 from gary.spec.host_data import is_network_volume, source_of, sources
@@ -62,7 +62,7 @@ from gary.spec.model import (
     Update,
 )
 from gary.spec.stops import as_unless_stopped
-from gary.text_files import is_missing
+from gary.text.text_files import is_missing
 
 Entries = Mapping[str, Entry]
 Reader = Callable[[Node], Any]

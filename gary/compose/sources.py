@@ -12,7 +12,7 @@ from gary.compose.dotenv import read_dotenv
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
 from gary.spec.limits import SIZE_BYTES_MAX
-from gary.text_files import TextFileError, decoded, read_text
+from gary.text.text_files import TextFileError, decoded, read_text
 
 # Both lists are in Compose's order of preference.
 DEFAULT_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")

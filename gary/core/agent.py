@@ -26,12 +26,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from gary.core.advertising import Settings
-from gary.core.agent_restart_grace import WAIT_S
+from gary.core.access.trust.state import TrustState
 from gary.core.boot import Boot
-from gary.core.clones.location import read_location
-from gary.core.clones.original_watch import OriginalWatch
-from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.pending_deploy import pending_deploy_in
 from gary.core.deployments.documents.state import PromiseState, State
@@ -43,13 +39,17 @@ from gary.core.host.memory_room import MemorySample
 from gary.core.host_shutdown import HostShutdown
 from gary.core.io.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.node import Node
-from gary.core.node_profile import Profile
+from gary.core.nodes.advertising import Settings
+from gary.core.nodes.agent_restart_grace import WAIT_S
+from gary.core.nodes.clones.location import read_location
+from gary.core.nodes.clones.original_watch import OriginalWatch
+from gary.core.nodes.cluster import NodeChange
+from gary.core.nodes.node_profile import Profile
 from gary.core.replication.store.history import kept_snapshots
-from gary.core.stored.stored_records import read_notices
-from gary.core.trust.state import TrustState
-from gary.host_faults import HostFault, Overload
-from gary.identity import DeploymentId, NodeId
-from gary.operations import Caller
+from gary.core.storage.stored_records import read_notices
+from gary.model.host_faults import HostFault, Overload
+from gary.model.identity import DeploymentId, NodeId
+from gary.protocol.operations import Caller
 from gary.runtime.base import Capacity, Container
 from gary.storage.base import Stored, Table
 from gossip import Effect as SwimEffect

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from gary import formats
-from gary.core.stored.stored_records import (
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of
+from gary.core.access.trust.ledger_entries import expels
+from gary.core.storage.stored_records import (
     drop_peer,
     has_trust_state,
     put_cluster,
@@ -24,10 +25,9 @@ from gary.core.stored.stored_records import (
     read_peers,
     read_statements,
 )
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of
-from gary.core.trust.ledger_entries import expels
-from gary.errors import StorageFailed
-from gary.identity import NodeId
+from gary.model import formats
+from gary.model.errors import StorageFailed
+from gary.model.identity import NodeId
 from gary.storage.base import DeleteRecord, Need, Stored, Table, Write
 from gossip import Peer
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
 from gary.core.io.effects import Event, Notify
-from gary.identity import Slot
-from gary.reasons import describe
+from gary.model.identity import Slot
+from gary.model.reasons import describe
 
 EVENTS_MAX = 1000
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from gary.core.boot import Boot
 from gary.core.node import Node
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS, Trait
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol.operations import OPERATIONS, Trait
 
 _FIX = "free up space or repair the disk; the agent resumes automatically"
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from gary.core.access.trust.keys import node_id_of
+from gary.core.access.trust.rate_limit import RateLimit
 from gary.core.clock import DelayedCall
-from gary.core.cluster import NodeChange
 from gary.core.inbox import Inbox
 from gary.core.node import Node
-from gary.core.node_profile import decode_profile
-from gary.core.trust.keys import node_id_of
-from gary.core.trust.rate_limit import RateLimit
-from gary.identity import NodeId
+from gary.core.nodes.cluster import NodeChange
+from gary.core.nodes.node_profile import decode_profile
+from gary.model.identity import NodeId
 from gossip import (
     AdvertisementChanged,
     CancelTimer,
@@ -30,7 +30,7 @@ from gossip import (
     SetTimer,
     Status,
 )
-from gossip.swim import PEERS_MAX
+from gossip.membership.swim import PEERS_MAX
 
 PEERS_S = 1.0
 """Changes to the peer list within this interval are written to disk together."""

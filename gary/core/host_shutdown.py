@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary.core.deployments.containers.connection_draining import DRAIN_S, Wait
-from gary.core.drain_progress import LocalSlot, is_advancing, is_stopping, unfinished_slots
 from gary.core.io.effects import Exit
 from gary.core.node import Node
+from gary.core.nodes.drain_progress import LocalSlot, is_advancing, is_stopping, unfinished_slots
 
 POLL_S = 0.25
 STALLED_S = 8.0

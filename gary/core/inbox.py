@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from crdt import CorruptReplica
-from gary import formats
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.scheduling.suitability import TOO_OLD
@@ -43,7 +42,8 @@ from gary.core.messaging.messages import (
 from gary.core.messaging.old_peers import exchanged_parts
 from gary.core.messaging.rpc import PACED, RequestServer, arguments_of
 from gary.core.node import Node
-from gary.identity import WITNESS, DeploymentId, NodeId
+from gary.model import formats
+from gary.model.identity import WITNESS, DeploymentId, NodeId
 
 
 class Inbox:

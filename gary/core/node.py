@@ -12,19 +12,20 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING
 
 from crdt import CorruptReplica, Replica
-from gary import formats
-from gary.core.advertising import Advertising, Settings
-from gary.core.agent_restart_grace import WAIT_S, AgentRestartGrace
+from gary.core.access.external_secrets import ExternalSecrets
+from gary.core.access.key_access import KeyAccess
+from gary.core.access.trust.invitations import Invitations
+from gary.core.access.trust.join_request import Approval
+from gary.core.access.trust.rate_limit import RateLimit
+from gary.core.access.trust.state import TrustState
+from gary.core.access.trust.trust import Trust
 from gary.core.backups.manager import BackupManager
 from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock, DelayedCall
-from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
-from gary.core.content.manager import ContentManager
-from gary.core.data_uses import DataUses
-from gary.core.deployments.data.data_gate import DataGate
-from gary.core.deployments.data.retained_records import homes_to_retain
+from gary.core.containers.failure_logs import Failures
+from gary.core.containers.orphans import Orphans
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
@@ -32,42 +33,41 @@ from gary.core.deployments.documents.document_write_rules import permit, permit_
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import State
-from gary.core.drain_progress import has_unmoved_replicas
+from gary.core.deployments.volumes.data_gate import DataGate
+from gary.core.deployments.volumes.retained_records import homes_to_retain
 from gary.core.events import EventLog
-from gary.core.external_secrets import ExternalSecrets
-from gary.core.failure_logs import Failures
-from gary.core.floating.manager import AddressManager
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
-from gary.core.host_checks import EngineChecks, StorageChecks
+from gary.core.images.manager import ContentManager
 from gary.core.io.effects import Effect, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
-from gary.core.key_access import KeyAccess
-from gary.core.known_directories import KnownDirectories
-from gary.core.losses import Losses
 from gary.core.messaging.messages import Gone
 from gary.core.messaging.outbox import Outbox
 from gary.core.messaging.rpc import Requests
-from gary.core.moves.manager import MoveManager
+from gary.core.networks.floating.manager import AddressManager
 from gary.core.networks.networking import Networking
 from gary.core.networks.shared_networks import SharedNetworks
-from gary.core.orphans import Orphans
+from gary.core.nodes.advertising import Advertising, Settings
+from gary.core.nodes.agent_restart_grace import WAIT_S, AgentRestartGrace
+from gary.core.nodes.cluster import Cluster, NodeChange
+from gary.core.nodes.drain_progress import has_unmoved_replicas
+from gary.core.nodes.host_checks import EngineChecks, StorageChecks
+from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
-from gary.core.retained_data import RetainedData
-from gary.core.stored import stored_records
-from gary.core.stored.enrolment import Enrolment
-from gary.core.stored.stored_records import put_epoch
-from gary.core.stored.tombstones import Tombstones
-from gary.core.stored.write_queue import After, WriteQueue
+from gary.core.storage import stored_records
+from gary.core.storage.enrolment import Enrolment
+from gary.core.storage.stored_records import put_epoch
+from gary.core.storage.tombstones import Tombstones
+from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future, Tasks
-from gary.core.trust.invitations import Invitations
-from gary.core.trust.join_request import Approval
-from gary.core.trust.rate_limit import RateLimit
-from gary.core.trust.state import TrustState
-from gary.core.trust.trust import Trust
-from gary.core.volumes import Volumes
-from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId
+from gary.core.volumes.data_uses import DataUses
+from gary.core.volumes.known_directories import KnownDirectories
+from gary.core.volumes.moves.manager import MoveManager
+from gary.core.volumes.retained_data import RetainedData
+from gary.core.volumes.volume_list import Volumes
+from gary.model import formats
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write
 from gossip import PROFILES, Advertisement, JoinFailed, Peer, Status, Swim, SwimConfig
 from gossip import Effect as SwimEffect

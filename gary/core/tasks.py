@@ -19,9 +19,9 @@ from gary.core.clock import Clock
 from gary.core.io.base import IoRequest
 from gary.core.io.io_requests import IoRequests
 from gary.core.messaging.rpc import Requests
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.operations import Operation
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol.operations import Operation
 
 TASKS_MAX = 8192
 """The agent refuses new commands while this many tasks run."""

@@ -29,9 +29,10 @@ from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
 from gary.config import AgentConfig, content_ports, local_address, with_bind
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair
+from gary.core.access.trust.state import TrustState, found, founding_writes
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
-from gary.core.clones.location import LocationRecord, read_location
 from gary.core.host.memory_room import MemorySample
 from gary.core.io.effects import (
     Alarm,
@@ -51,37 +52,34 @@ from gary.core.io.effects import (
 )
 from gary.core.io.fence_requests import ChangeFences, FreezeContainer
 from gary.core.io.io_requests import ApplyNetwork, RequestIo
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
-from gary.core.trust.state import TrustState, found, founding_writes
-from gary.daemon.certificate_issuer import CertificateIssuer
-from gary.daemon.cluster_sockets import HostSockets
-from gary.daemon.connections import HostConnections
-from gary.daemon.content import HostContent
-from gary.daemon.data import HostData
-from gary.daemon.engine_watch import EngineWatch, Input
+from gary.core.nodes.clones.location import LocationRecord, read_location
+from gary.daemon.access.certificate_issuer import CertificateIssuer
+from gary.daemon.access.connections import HostConnections
+from gary.daemon.access.host_access import StartGuard, has_gpus, policy_of, ports_of
+from gary.daemon.containers.engine_watch import EngineWatch, Input
+from gary.daemon.containers.resources import HostResources
+from gary.daemon.containers.start_limiter import SLOW_START_S, StartLimiter
+from gary.daemon.data_handlers import HostData
 from gary.daemon.event_file import EventFile
 from gary.daemon.handler_imports import HandlerImports
-from gary.daemon.host_access import StartGuard, has_gpus, policy_of, ports_of
-from gary.daemon.host_location import locate, wait_for_new_address
-from gary.daemon.host_watch import SLOW_WRITE_S, WRITE_S_MAX, HostWatch, if_overdue
-from gary.daemon.identity_check import IdentityCheck
+from gary.daemon.host.host_location import locate, wait_for_new_address
+from gary.daemon.host.host_watch import SLOW_WRITE_S, WRITE_S_MAX, HostWatch, if_overdue
+from gary.daemon.host.identity_check import IdentityCheck
+from gary.daemon.images.content import HostContent
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handlers import IoHandlers
 from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.loop_stalls import LoopStalls
-from gary.daemon.mounts import Files
-from gary.daemon.network_requirements import wait_until_installed
-from gary.daemon.networks import HostNetworks
+from gary.daemon.networks.cluster_sockets import HostSockets
+from gary.daemon.networks.network_requirements import wait_until_installed
+from gary.daemon.networks.private_networks import HostNetworks
 from gary.daemon.own_memory import OwnMemory
-from gary.daemon.resources import HostResources
-from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
-from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
-from gary.host_and_port import split_address
-from gary.host_faults import HostFault, Overload
+from gary.daemon.uploads.mounts import Files
+from gary.model.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
+from gary.model.host_faults import HostFault, Overload
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
-from gary.network.host_addresses import lan_subnets, watch_subnets
-from gary.operations import Caller
-from gary.runtime import linux_processes
+from gary.network.floating.host_addresses import lan_subnets, watch_subnets
+from gary.protocol.operations import Caller
 from gary.runtime.base import (
     CheckedRuntime,
     Container,
@@ -93,8 +91,10 @@ from gary.runtime.base import (
     load_runtime,
 )
 from gary.runtime.errors import LogUnreadable, RuntimeFailure
+from gary.runtime.linux import processes
 from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
+from gary.text.host_and_port import split_address
 from gossip import (
     PROFILES,
     CancelTimer,
@@ -264,7 +264,7 @@ class Daemon:
         self._spawn(watch_subnets(subnets, self._report_subnets))
         self._spawn(self._restart_at_new_address(self._agent, record))
         if self._network is not None:
-            from gary.daemon.network_repairs import repairs
+            from gary.daemon.networks.network_repairs import repairs
 
             for repair in repairs(self._network, self._runtimes.values(), partial(self._report_fault, "network")):
                 self._spawn(repair)
@@ -778,7 +778,7 @@ async def _serve(config: AgentConfig) -> bool:
 def _boot_id() -> str:
     """Return the kernel's boot ID, or an empty string. Without it, a reboot looks like a restart of the agent."""
     try:
-        return linux_processes.boot()
+        return processes.boot()
     except OSError as error:
         _log.warning("cannot read the kernel's boot id: %s", error)
         return ""

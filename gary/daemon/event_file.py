@@ -17,7 +17,7 @@ from pathlib import Path
 
 from gary.core.events import EVENTS_MAX
 from gary.core.io.effects import Event
-from gary.untrusted_json import parse_json
+from gary.text.untrusted_json import parse_json
 
 MESSAGE_LENGTH_MAX = 1000
 

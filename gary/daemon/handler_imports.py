@@ -8,7 +8,7 @@ from contextlib import suppress
 from importlib import import_module
 
 from gary.core.commands.dispatch import module_of
-from gary.operations import OPERATIONS, Caller
+from gary.protocol.operations import OPERATIONS, Caller
 
 
 class HandlerImports:

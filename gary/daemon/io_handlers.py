@@ -15,21 +15,21 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 from gary.core.io.base import IoRequest
-from gary.daemon.cluster_sockets import HostSockets
-from gary.daemon.connections import HostConnections
-from gary.daemon.content import HostContent
-from gary.daemon.data import HostData
-from gary.daemon.mounts import Files
-from gary.daemon.networks import HostNetworks
-from gary.daemon.resources import HostResources
+from gary.daemon.access.connections import HostConnections
+from gary.daemon.containers.resources import HostResources
+from gary.daemon.data_handlers import HostData
+from gary.daemon.images.content import HostContent
+from gary.daemon.networks.cluster_sockets import HostSockets
+from gary.daemon.networks.private_networks import HostNetworks
+from gary.daemon.uploads.mounts import Files
 from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:
-    from gary.daemon.directory_inspection import DirectoryInspector
-    from gary.daemon.drill_data import DrillData
-    from gary.daemon.notifications import Notifications
-    from gary.daemon.projects import HostProjects
-    from gary.daemon.served_certificates import ServedCertificates
+    from gary.daemon.containers.projects import HostProjects
+    from gary.daemon.drills.drill_data import DrillData
+    from gary.daemon.networks.served_certificates import ServedCertificates
+    from gary.daemon.notifications.delivery import Notifications
+    from gary.daemon.volumes.directory_inspection import DirectoryInspector
 
 HANDLERS: Final[Mapping[str, str]] = {
     # Connections to other nodes
@@ -173,36 +173,36 @@ class IoHandlers:
 
     @cached_property
     def addresses(self) -> ModuleType:
-        from gary.daemon import floating_addresses
+        from gary.daemon.networks import floating_addresses
 
         return floating_addresses
 
     @cached_property
     def directories(self) -> DirectoryInspector:
-        from gary.daemon.directory_inspection import DirectoryInspector
+        from gary.daemon.volumes.directory_inspection import DirectoryInspector
 
         return DirectoryInspector(self.runtimes, self.files, self.data)
 
     @cached_property
     def drills(self) -> DrillData:
-        from gary.daemon.drill_data import DrillData
+        from gary.daemon.drills.drill_data import DrillData
 
         return DrillData(self.data)
 
     @cached_property
     def projects(self) -> HostProjects:
-        from gary.daemon.projects import HostProjects
+        from gary.daemon.containers.projects import HostProjects
 
         return HostProjects(self.runtimes.values())
 
     @cached_property
     def notifications(self) -> Notifications:
-        from gary.daemon.notifications import Notifications
+        from gary.daemon.notifications.delivery import Notifications
 
         return Notifications(self.state_dir, self.runtimes)
 
     @cached_property
     def served_certificates(self) -> ServedCertificates:
-        from gary.daemon.served_certificates import ServedCertificates
+        from gary.daemon.networks.served_certificates import ServedCertificates
 
         return ServedCertificates()

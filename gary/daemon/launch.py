@@ -17,9 +17,9 @@ from pathlib import Path
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
-from gary.errors import ConfigError
-from gary.pinned_code import PinnedCode
-from gary.syscalls import share_one_heap
+from gary.model.errors import ConfigError
+from gary.system.pinned_code import PinnedCode
+from gary.system.syscalls import share_one_heap
 
 
 def main() -> int:

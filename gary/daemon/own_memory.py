@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import time
 
-from gary.memory_protection import lock_memory, lower_oom_score, unlock_memory
-from gary.syscalls import malloc_trim
+from gary.system.memory_protection import lock_memory, lower_oom_score, unlock_memory
+from gary.system.syscalls import malloc_trim
 
 WORK_S = 0.3
 """With less CPU time since the last trim, the agent has neither freed nor mapped much."""

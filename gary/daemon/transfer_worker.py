@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from gary.child_processes import start_module
+from gary.system.child_processes import start_module
 from gary.transfer.errors import Interrupted, TransferFailed
 from gary.transfer.ipc import LENGTH_BYTES, Get, Report, Setup, WorkerRequest, framed
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from gary.network.base import NetworkSettings
 from gary.network.devices import port
-from gary.network.ingress import destination_of
+from gary.network.firewall.ingress import destination_of
 from gary.network.kernel_events import (
     IPV4_ADDRESSES_AND_ROUTES,
     IPV4_SETTINGS,

@@ -20,10 +20,9 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Taken, Wanted, bridge
-from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
-from gary.network.connection_watch import ConnectionWatch
-from gary.network.conntrack import delete_flows
+from gary.network.connections.connection_watch import ConnectionWatch
+from gary.network.connections.conntrack import delete_flows
 from gary.network.damage_watch import CHECK_S, DamageWatch
 from gary.network.devices import (
     HOST_VETH,
@@ -39,17 +38,18 @@ from gary.network.devices import (
     with_paths,
 )
 from gary.network.dns.supervisor import DnsSupervisor
-from gary.network.firewall_tables import FirewallTables
-from gary.network.fragments import allow_fragments, remove_fragment_rules
-from gary.network.ingress import HostIngress, PortsTaken
-from gary.network.load_balancing_and_isolation import marked, marks
-from gary.network.local_detour import Detour, detour_rules
-from gary.network.mtu_probe import largest_echo
+from gary.network.firewall.bridge_filter import guard
+from gary.network.firewall.firewall_tables import FirewallTables
+from gary.network.firewall.fragments import allow_fragments, remove_fragment_rules
+from gary.network.firewall.ingress import HostIngress, PortsTaken
+from gary.network.firewall.load_balancing_and_isolation import marked, marks
+from gary.network.firewall.local_detour import Detour, detour_rules
 from gary.network.namespace import Namespace
-from gary.network.path_watch import PathWatch
 from gary.network.plan import Plan
 from gary.network.system_tools import PACKAGES, ip, missing
-from gary.network.wireguard import Tunnel, host_links
+from gary.network.tunnel.mtu_probe import largest_echo
+from gary.network.tunnel.path_watch import PathWatch
+from gary.network.tunnel.wireguard import Tunnel, host_links
 
 _log = logging.getLogger(__name__)
 

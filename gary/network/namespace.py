@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from gary.network.base import NetworkFailed
 from gary.network.system_tools import ip, run
-from gary.syscalls import setns
+from gary.system.syscalls import setns
 
 T = TypeVar("T")
 

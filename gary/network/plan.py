@@ -8,9 +8,9 @@ from gary.network.base import NetworkSettings, Wanted
 from gary.network.checks import checked
 from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import table
-from gary.network.load_balancing_and_isolation import ruleset
+from gary.network.firewall.load_balancing_and_isolation import ruleset
+from gary.network.firewall.local_detour import detour_rules
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
-from gary.network.local_detour import detour_rules
 
 
 class Plan:

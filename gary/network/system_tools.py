@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from gary.network.base import NetworkFailed
-from gary.shell_commands import shell_command
-from gary.syscalls import memfd_create
+from gary.system.syscalls import memfd_create
+from gary.text.shell_commands import shell_command
 
 PACKAGES: Final = {"ip": "iproute2", "nft": "nftables", "wg": "wireguard-tools", "nsenter": "util-linux"}
 """The required programs and the Debian packages that provide them."""

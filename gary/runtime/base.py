@@ -18,10 +18,10 @@ from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
-from gary.data.snapshots import ReplicatedMounts
-from gary.frozen_text import HEALTH_CHECK_FAILED
+from gary.model.frozen_text import HEALTH_CHECK_FAILED
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, MountType, Service
+from gary.volumes.replication.snapshots import ReplicatedMounts
 
 ENTRY_POINT_GROUP = "gary.runtimes"
 LABEL_CONFINED = "gary.confined"

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field, fields
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from gary.runtime.base import volume_name
 from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import host_path_of, written_data
-from gary.transfer.image_identity import source_of
+from gary.transfer.images.image_identity import source_of
 
 COMPOSE_PROJECT: Final = "com.docker.compose.project"
 COMPOSE_SERVICE: Final = "com.docker.compose.service"

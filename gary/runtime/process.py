@@ -22,7 +22,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gary.runtime import health, linux_processes, logfiles
+from gary.runtime import health
 from gary.runtime.base import (
     Capacity,
     Container,
@@ -35,7 +35,9 @@ from gary.runtime.base import (
     health_check_failed,
 )
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
-from gary.runtime.host import listening_ports, memory_bytes
+from gary.runtime.linux import logfiles
+from gary.runtime.linux import processes as linux_processes
+from gary.runtime.linux.host import listening_ports, memory_bytes
 from gary.runtime.loop_thread import OwnLoop, on_own_loop, streams_on_own_loop
 from gary.runtime.process_commands import Program, check_ports, program_of, signal_number
 from gary.runtime.process_records import CorruptRecordError, Record, Records, Run

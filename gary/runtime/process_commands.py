@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.memory_protection import unprotected
 from gary.runtime.base import unread_reason
 from gary.runtime.errors import PortTaken, StartRefused
-from gary.runtime.linux_processes import MARKER
+from gary.runtime.linux.processes import MARKER
 from gary.runtime.redaction import Confidential
 from gary.spec import Port, Service
+from gary.system.memory_protection import unprotected
 
 SHELL: Final = "/bin/sh"
 SEARCH_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

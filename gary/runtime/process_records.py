@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from gary.filesystem import exists
 from gary.runtime.base import Health, Labels, StartRequest
-from gary.runtime.linux_processes import Identity
+from gary.runtime.linux.processes import Identity
 from gary.spec import Service, Spec, SpecError, from_json, from_stored_json, to_json
+from gary.system.filesystem import exists
 
 _log = logging.getLogger(__name__)
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from gary.data.base import DataMount
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Mount, Service
+from gary.volumes.base import DataMount
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ top-level keys, each with a default that keeps the earlier behaviour. An older v
 read (``unread``).
 """
 
-from gary.image_pins import Origin, Pin, Variant
+from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.changes import Action, Change, changes, scaled
 from gary.spec.codec import (

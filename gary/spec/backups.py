@@ -68,7 +68,7 @@ class PartKind(StrEnum):
 class BackupPart:
     """One volume, directory, file or dump of a backup.
 
-    - ``name``: as in ``gary.data.base.DataMount``; the slot, for a dump.
+    - ``name``: as in ``gary.volumes.base.DataMount``; the slot, for a dump.
     - ``slots``: the slots that used it, beginning with one that wrote it.
     - ``snapshot``: the ID of its restic snapshot. Of a directory that a dump replaces, it has only the empty root.
     - ``owner_offset``: the host's user ID for a container's root.

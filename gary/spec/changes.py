@@ -7,7 +7,7 @@ from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from gary.image_pins import Pin
+from gary.model.image_pins import Pin
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint

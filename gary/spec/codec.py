@@ -14,7 +14,7 @@ from typing import Any
 
 import msgpack
 
-from gary.image_pins import Pin
+from gary.model.image_pins import Pin
 from gary.spec import external, limits
 from gary.spec.backups import BackupPart
 from gary.spec.fingerprints import NOT_IN_CONTAINER, edition, fingerprint

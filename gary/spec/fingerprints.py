@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
-from gary.image_pins import UNPINNED
+from gary.model.image_pins import UNPINNED
 from gary.spec.files import Payload
 from gary.spec.model import (
     Service,

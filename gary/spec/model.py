@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from gary.image_pins import Pin
+from gary.model.image_pins import Pin
 from gary.spec.backups import Backup, BackupMethod, Restore
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT

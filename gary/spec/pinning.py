@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
-from gary.image_pins import UNPINNED, Pin
+from gary.model.image_pins import UNPINNED, Pin
 from gary.spec.fingerprints import edition, fingerprint
 from gary.spec.model import Service, Spec
 from gary.spec.restarts import LABEL

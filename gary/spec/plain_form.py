@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgpack
 
-from gary.image_pins import Origin, Pin, Variant
+from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import external, limits
 from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.files import File, FileKind, Payload

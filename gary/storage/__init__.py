@@ -1,6 +1,6 @@
 """A node's persistent state: the storage interface (``base``), its SQLite implementation, and an in-memory one."""
 
-from gary.errors import StorageFailed
+from gary.model.errors import StorageFailed
 from gary.storage.base import (
     AppendChanges,
     DeleteRecord,

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
-from gary.formats import FIRST, READS
+from gary.model.formats import FIRST, READS
 
 ADVICE = "nothing was changed: install the later version again"
 

@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import assert_never
 
-from gary.errors import StorageFailed
-from gary.formats import FIRST, READS
+from gary.model.errors import StorageFailed
+from gary.model.formats import FIRST, READS
 from gary.storage.base import (
     AppendChanges,
     DeleteRecord,

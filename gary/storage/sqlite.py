@@ -11,9 +11,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import assert_never
 
-from gary.errors import StorageFailed
-from gary.filesystem import flush
-from gary.formats import FIRST, READS
+from gary.model.errors import StorageFailed
+from gary.model.formats import FIRST, READS
 from gary.storage.base import (
     ADVICE,
     AppendChanges,
@@ -29,6 +28,7 @@ from gary.storage.base import (
     describe_record,
     format_too_new_message,
 )
+from gary.system.filesystem import flush
 
 # A record's checksum covers the whole record. The checksum of a snapshot or change covers only its deployment id:
 # documents have their own checksums, and their reader can recover more from a damaged one.

@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from gary.image_pins import Pin
+    from gary.model.image_pins import Pin
 
 CONTAINER_KEY = "container"
 """What a client names as the content when it presents a ticket for a container."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.errors import GaryError
+from gary.model.errors import GaryError
 
 
 class TransferFailed(GaryError):

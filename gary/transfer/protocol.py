@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from gary.text.untrusted_json import parse_json
 from gary.transfer.base import Ticket
 from gary.transfer.errors import ConnectionLost, PeerFailed
-from gary.untrusted_json import parse_json
 
 GREETING = b"gary courier 1\n"
 CHUNK_BYTES = 2**20

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import NoReturn
 
 from gary.transfer.base import Content, Image
-from gary.transfer.blob_store import key_of
-from gary.transfer.direct_export import DirectExport
-from gary.transfer.downloads import Downloads, size_bytes_max
 from gary.transfer.errors import DiskFull, PeerFailed
+from gary.transfer.images.blob_store import key_of
+from gary.transfer.images.direct_export import DirectExport
+from gary.transfer.images.downloads import Downloads, size_bytes_max
 from gary.transfer.protocol import Connection, number
 
 

@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 from urllib.parse import quote
 
-from gary.errors import CommandError, ErrorCode, error_in
+from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.transfer.base import Ticket
 from gary.transfer.errors import PeerFailed
 from gary.transfer.protocol import MESSAGE_BYTES_MAX, Connection

@@ -20,14 +20,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from gary.engine.image_sync import sync_images
-from gary.syscalls import malloc_trim, share_one_heap
+from gary.docker_client.image_sync import sync_images
+from gary.system.syscalls import malloc_trim, share_one_heap
 from gary.transfer.base import Ticket
-from gary.transfer.blob_store import Store
-from gary.transfer.data_copies import DataCopies
-from gary.transfer.downloads import FAILURES, Downloads, describe_error
-from gary.transfer.engine import Engine
 from gary.transfer.errors import Interrupted
+from gary.transfer.images.blob_store import Store
+from gary.transfer.images.downloads import FAILURES, Downloads, describe_error
+from gary.transfer.images.engine import Engine
+from gary.transfer.images.partial_blobs import PartialBlobs
 from gary.transfer.ipc import (
     LENGTH_BYTES,
     Admit,
@@ -45,9 +45,9 @@ from gary.transfer.ipc import (
     WorkerRequest,
     framed,
 )
-from gary.transfer.partial_blobs import PartialBlobs
+from gary.transfer.replication.snapshot_streams import Receivers
 from gary.transfer.server import Server
-from gary.transfer.snapshot_streams import Receivers
+from gary.transfer.volumes.data_copies import DataCopies
 
 TICK_S = 1.0
 IDLE_S = 5.0

@@ -9,7 +9,7 @@ from crdt.changes import author_of
 from crdt.chunks import open_change
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.io.effects import Effect, Event, Notify, StopContainer
-from gary.identity import Claim, DeploymentId, Generation, Slot
+from gary.model.identity import Claim, DeploymentId, Generation, Slot
 from gary.runtime.base import Container, ContainerState
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.core.deployments.documents.state import State
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.durable_copies import DurableCopies, matches_command

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.identity import DeploymentId, NodeId, Slot, service_of
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
 from gary.spec.limits import RESILIENCE_DEFAULT

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from gary.core.io.effects import Effect, StartContainer
-from gary.identity import DeploymentId, NodeId, Slot, service_of
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.storage.base import AppendChanges, PutSnapshot, Write

@@ -13,7 +13,7 @@ from gary.core.deployments.scheduling.assignment import (
     witnesses_needed,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host

@@ -12,7 +12,7 @@ from crdt import CorruptReplica, Replica
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.state import State
-from gary.identity import DeploymentId, NodeId
+from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import AppendChanges, PutRecord, PutSnapshot, StoredDocument, Table, Write
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster

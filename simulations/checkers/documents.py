@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.failover.records import GroupEntry
-from gary.identity import NodeId, Slot
+from gary.core.replication.failover.records import GroupEntry
+from gary.model.identity import NodeId, Slot
 
 
 def active_promises(state: State, slot: Slot) -> list[Promise]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.io.effects import Effect, Notify, Persist
-from gary.identity import Claim, DeploymentId, Slot, service_of
+from gary.model.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, MountType, Partition
 from gary.storage.base import Table, Write

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.io.effects import CreateContainer, Effect, StartContainer
 from gary.core.messaging.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
-from gary.identity import ONE_OFF_INDEX, DeploymentId, Slot
+from gary.model.identity import ONE_OFF_INDEX, DeploymentId, Slot
 from gary.storage.base import Table
 from gossip import Lane, Send
 from gossip.transport import GUEST

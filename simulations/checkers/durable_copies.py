@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from gary.core.access.trust.keys import KeyPair, node_id_of
 from gary.core.deployments.documents.state import Role, State
-from gary.core.trust.keys import KeyPair, node_id_of
-from gary.identity import DeploymentId, Generation, NodeId
+from gary.model.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
 from simulations.checkers.disk_records import DiskRecords, removed_instances

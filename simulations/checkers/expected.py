@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.identity import Slot
+from gary.model.identity import Slot
 from gary.spec import Constraint, Mode, MountType, Service, Spec
 from simulations.host import Host
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.documents.state import State
-from gary.core.failover.records import read_snapshot
 from gary.core.io.effects import Effect, Exit
 from gary.core.io.snapshot_requests import ExportData, ImportData, SnapshotRequest
-from gary.data.snapshots import Store
-from gary.identity import DeploymentId, Generation, Slot, service_of
+from gary.core.replication.failover.records import read_snapshot
+from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition
+from gary.volumes.replication.snapshots import Store
 from simulations.checkers.base import Checker
 from simulations.checkers.forgotten_votes import has_forgotten_successor
 from simulations.checkers.membership import expelled

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from gary.core.deployments.networks.address_holds import HoldState
-from gary.identity import DeploymentId, service_of
+from gary.model.identity import DeploymentId, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, Service
 from simulations.checkers.base import Checker

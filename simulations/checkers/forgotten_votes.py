@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from gary.core.failover.protocol import NO_TERM, Voter
-from gary.core.failover.records import decode_saved
-from gary.core.stored.stored_records import read_groups, unpack
-from gary.data.snapshots import Store
+from gary.core.replication.failover.protocol import NO_TERM, Voter
+from gary.core.replication.failover.records import decode_saved
+from gary.core.storage.stored_records import read_groups, unpack
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
+from gary.volumes.replication.snapshots import Store
 from simulations.cluster import Cluster
 from simulations.host import Host
 

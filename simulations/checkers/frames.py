@@ -8,9 +8,9 @@ from functools import lru_cache
 from crdt import MessageLimits
 from crdt.messages import Push, decode_message
 from gary.core.messaging.messages import Invitation, MalformedMessage, Message, Snapshot, Sync, decode
-from gossip.messages import Payload
-from gossip.messages import decode as decode_frame
-from gossip.messages import encode as encode_message
+from gossip.membership.messages import Payload
+from gossip.membership.messages import decode as decode_frame
+from gossip.membership.messages import encode as encode_message
 from simulations.checkers.disk_records import changes_in
 
 FRAME_SIZE_BYTES_MAX = 4 * 1024 * 1024

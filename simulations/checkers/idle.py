@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from gary.core.agent import Agent
 from gary.core.replication.home.snapshot_schedule import INTERVAL_S, INTERVAL_S_MIN, LOAD_BYTES_PER_S
-from gary.core.stored.stored_records import KNOWN_HOSTS, PRESENT_AT
-from gary.identity import service_of
+from gary.core.storage.stored_records import KNOWN_HOSTS, PRESENT_AT
+from gary.model.identity import service_of
 from gary.spec import Service
 from gary.spec.replication import Replicate
 from gary.storage.base import Table

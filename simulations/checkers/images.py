@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gary.core.deployments.documents.state import PromiseState, State
-from gary.identity import DeploymentId, Slot, service_of
+from gary.model.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Origin, Service, Spec
 from gary.transfer.base import Blob, Image

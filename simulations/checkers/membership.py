@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.core.agent import Agent
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.core.io.effects import Effect, StartContainer
-from gary.identity import service_of
+from gary.model.identity import service_of
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, Payload, Service
 from gary.spec.external import PREFIX, external_files

@@ -9,7 +9,7 @@ from typing import Final
 from gary.core.io.data_requests import OfferData
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import RequestIo
-from gary.identity import Claim, DeploymentId, Slot, service_of
+from gary.model.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from simulations.checkers.base import Checker
 from simulations.checkers.documents import finished_moves

@@ -9,8 +9,8 @@ from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.core.io.effects import Effect, StopContainer
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import RequestIo
-from gary.identity import service_of
-from gary.reasons import ReasonCode
+from gary.model.identity import service_of
+from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 from simulations.checkers.base import Checker
 from simulations.checkers.expected import is_expected

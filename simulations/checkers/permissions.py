@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gary.core.failover.records import read_snapshot, short_id
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
-from gary.identity import DeploymentId, Slot, service_of
+from gary.core.replication.failover.records import read_snapshot, short_id
+from gary.model.identity import DeploymentId, Slot, service_of
 from simulations.checkers.expected import colocated_slots
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, writes_in
 from simulations.cluster import Cluster

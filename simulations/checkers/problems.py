@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.agent import Agent
 from gary.core.commands.problem_json import verdict
 from gary.core.deployments.documents.state import PromiseState, State
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from simulations.checkers.base import Checker
 from simulations.checkers.expected import replica_slots
 from simulations.cluster import Cluster

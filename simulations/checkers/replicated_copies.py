@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import Role, State
-from gary.core.failover.protocol import Record
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
+from gary.core.replication.failover.protocol import Record
 from gary.core.replication.participant import Participant
-from gary.data.snapshots import Store
-from gary.identity import service_of
+from gary.model.identity import service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
+from gary.volumes.replication.snapshots import Store
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.documents import active_groups, is_former_member

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from gary.data.snapshots import Store
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import ContainerState, StartRequest
+from gary.volumes.replication.snapshots import Store
 from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, Run, Tree, written_keys
 from simulations.host import Host

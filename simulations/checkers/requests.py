@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Network
 from typing import Any, Final
 
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime.base import ContainerState, StartRequest
 from gary.spec import Partition, Service

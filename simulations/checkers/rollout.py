@@ -9,7 +9,7 @@ from itertools import permutations
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
 from gary.core.io.effects import Effect, StopContainer
-from gary.identity import DeploymentId, Generation, Slot, service_of
+from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import FailureAction, Service
 from gary.storage.base import AppendChanges, PutSnapshot, Write

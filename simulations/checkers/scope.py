@@ -10,7 +10,7 @@ import msgpack
 
 from gary.core.io.effects import Effect, Notify, Reply
 from gary.core.messaging.messages import Invitation, Response, Snapshot, Sync
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
 from gary.spec import Spec
 from gary.storage.base import AppendChanges, DropDocument, PutRecord, PutSnapshot, Table, Write
 from gossip import Lane, Send

@@ -9,8 +9,8 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import PROMISES
 from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.core.io.effects import Effect, Persist
-from gary.identity import Claim, DeploymentId, NodeId, Slot
-from gary.reasons import ReasonCode
+from gary.model.identity import Claim, DeploymentId, NodeId, Slot
+from gary.model.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
 from simulations.checkers.documents import active_groups, active_promises, finished_moves, is_former_member

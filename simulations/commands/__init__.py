@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Any, Final, NoReturn
 
 from gary.cli.terminal import print_stderr
-from gary.printable import printable
+from gary.text.printable import printable
 from simulations.compilation import CompilationFailed, compiled, default_cache, exec_module
 
 COMMANDS: Final = ("run", "replay", "sweep", "scenarios", "seeds", "lifeguard", "growth", "churn", "tradeoff")

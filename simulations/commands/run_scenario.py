@@ -18,7 +18,7 @@ from rich.progress import TextColumn
 
 from gary import __version__
 from gary.cli.terminal import print_document, print_stderr, show
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 from simulations import outputs, units
 from simulations.estimate import available_bytes, memory_bytes
 from simulations.report.text import summary

@@ -21,10 +21,10 @@ from gary.core.io.data_requests import (
     SwitchToCopy,
     TryFeatures,
 )
-from gary.data.base import DataKind, DataMount, FoundData
 from gary.runtime.base import Container, ContainerState
 from gary.spec.host_data import EMPTY, is_within
 from gary.transfer.base import Interruption, Ticket
+from gary.volumes.base import DataKind, DataMount, FoundData
 from simulations.clock import Clock
 from simulations.content.host_data import TORN, Contents, Staged, key_of
 from simulations.content.images import ContentFailed

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.io.directory_requests import Contents, Directory, InspectDirectories
-from gary.data.base import DataKind, DataMount
 from gary.runtime.base import ContainerState
 from gary.spec.host_data import EMPTY, is_within
+from gary.volumes.base import DataKind, DataMount
 from simulations.content.host_data import key_of, written_keys
 from simulations.host import Host
 

@@ -6,13 +6,13 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from gary.core.content.io_requests import PrepareMounts
-from gary.identity import DeploymentId
-from gary.mounts.retention import retained_fingerprints
+from gary.core.images.io_requests import PrepareMounts
+from gary.model.identity import DeploymentId
 from gary.runtime.base import Labels
 from gary.spec import FileKind, Mount, MountType, Payload
 from gary.spec.host_data import EMPTY, UNKNOWN, has_initial_contents, is_within
 from gary.transfer.base import Blob
+from gary.uploads.retention import retained_fingerprints
 from simulations.content.host_content import HostContent
 from simulations.content.images import ContentFailed
 

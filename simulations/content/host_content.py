@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.base import Blob
 

@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 
 from gary.core.io.data_requests import OfferData, PrepareCopy
 from gary.core.io.snapshot_requests import OfferSnapshot
-from gary.data.base import DataKind, DataMount
-from gary.data.snapshots import HeldSnapshot, Store, StoredSnapshot
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mount, MountType
 from gary.spec.host_data import host_path_of, is_within, source_of
+from gary.volumes.base import DataKind, DataMount
+from gary.volumes.replication.snapshots import HeldSnapshot, Store, StoredSnapshot
 
 _HOST_FILE: Final = re.compile(r"/(dev|proc|sys|run|var/run|var/log)(/.*)?|/etc/(localtime|timezone)|/.*\.sock|/")
 

@@ -30,8 +30,11 @@ from gary.core.io.snapshot_requests import (
     WatchStore,
     anonymous_volumes_of,
 )
-from gary.data.base import DataKind, DataMount
-from gary.data.snapshots import (
+from gary.runtime.base import ContainerState
+from gary.spec.host_data import is_within
+from gary.transfer.base import Interruption, Ticket
+from gary.volumes.base import DataKind, DataMount
+from gary.volumes.replication.snapshots import (
     LIVE,
     Integrity,
     ListedStore,
@@ -43,9 +46,6 @@ from gary.data.snapshots import (
     StoredSnapshot,
     WriteCheck,
 )
-from gary.runtime.base import ContainerState
-from gary.spec.host_data import is_within
-from gary.transfer.base import Interruption, Ticket
 from simulations.clock import Clock
 from simulations.content.data_copies import NO_BTRFS, PORT, SIZE_BYTES, Steps, users_of
 from simulations.content.host_data import Run, SimulatedStore, Tree, key_of

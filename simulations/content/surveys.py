@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.io.project_requests import DataUsage, InspectData, InspectedData, SurveyEngine
-from gary.core.path_search import salted_hash, trail
-from gary.data.base import DataKind, DataMount
-from gary.data.snapshots import Store
+from gary.core.volumes.path_search import salted_hash, trail
 from gary.runtime.other_containers import EngineSurvey, OtherVolume
 from gary.spec.host_data import EMPTY
+from gary.volumes.base import DataKind, DataMount
+from gary.volumes.replication.snapshots import Store
 from simulations.content.data_copies import SIZE_BYTES, Steps
 from simulations.content.host_data import Contents, Tree
 from simulations.content.images import ContentFailed

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from gary.core.content.io_requests import (
+from gary.core.images.io_requests import (
     CountUnpacked,
     Fetch,
     Find,
@@ -32,8 +32,8 @@ from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import KeepCopies
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.project_requests import InspectData, SurveyEngine
-from gary.core.path_search import NETWORK, Search, SearchShared, trail
-from gary.identity import DeploymentId
+from gary.core.volumes.path_search import NETWORK, Search, SearchShared, trail
+from gary.model.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Blob, Content, Image, Source, Ticket

@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from gary.core.access.trust.state import TrustState
 from gary.core.agent import Agent
 from gary.core.boot import boot
-from gary.core.clones.location import Location, first_record, put_location, read_location
-from gary.core.clones.start_check import ROUND_S, StartCheck
-from gary.core.trust.state import TrustState
-from gary.host_faults import HostFault
+from gary.core.nodes.clones.location import Location, first_record, put_location, read_location
+from gary.core.nodes.clones.start_check import ROUND_S, StartCheck
+from gary.model.host_faults import HostFault
 from gary.runtime.memory import MemoryEngine
 from gary.storage.base import Table
 from gossip import Send
@@ -45,7 +45,7 @@ def copy_disk(original: Host, to: Host) -> None:
 
 
 def start_checked(cluster: Cluster, host: Host, start: Callable[[Host], None]) -> StartCheck:
-    """Call ``start`` once the host's ``StartCheck`` allows it, as ``gary.daemon.identity_check`` does."""
+    """Call ``start`` once the host's ``StartCheck`` allows it, as ``gary.daemon.host.identity_check`` does."""
     stored, clock, life = host.storage.load(), cluster.clock, host.life
     identity, last = boot(stored, bytes)[0], read_location(stored)
     assert last is not None

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.storage.memory import MemoryStorage
 from simulations.checkers.membership import active_hosts
 from simulations.content.files import ON_DISK

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-from gary.core.failover.records import read_snapshot, short_id
+from gary.core.replication.failover.records import read_snapshot, short_id
 from gary.spec import Partition, Service, Spec, SpecError, from_json, to_json
 from gary.spec.replication import Replicate
 from simulations.faults.base import FaultContext, Undo, no_undo

@@ -12,6 +12,8 @@ from functools import lru_cache
 from typing import Any
 
 from crdt import Replica
+from gary.core.access.trust import state as standing
+from gary.core.access.trust.keys import SEED_SIZE_BYTES
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot, refused
 from gary.core.deployments.documents.document import Document
@@ -19,13 +21,11 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.node_profile import Profile, decode_profile
-from gary.core.trust import state as standing
-from gary.core.trust.keys import SEED_SIZE_BYTES
-from gary.errors import StorageFailed
-from gary.identity import DeploymentId, NodeId
+from gary.core.nodes.node_profile import Profile, decode_profile
+from gary.model.errors import StorageFailed
+from gary.model.identity import DeploymentId, NodeId
+from gary.model.versions import is_too_old
 from gary.storage.base import Storage
-from gary.versions import is_too_old
 from gossip import Roll, SwimConfig, VersionRange
 from simulations import certificate_issuer
 from simulations.releases.release import Release, ReleaseProxy, release_of

@@ -80,7 +80,7 @@ def _needed(sources: Sources) -> set[str]:
         if path is not None and path not in found:
             found.add(path)
             modules += [module.rpartition(".")[0], *_imported(ast.parse(sources[path]))]
-            if module == "gary.operations":  # The dispatcher imports the handlers by their names in this table.
+            if "\nOPERATIONS: " in sources[path]:  # The dispatcher imports the handlers by their names in this table.
                 modules += (f"gary.core.commands.{name}" for name in re.findall(r'"([\w.]+):[\w.]+"', sources[path]))
     return found
 

@@ -24,7 +24,7 @@ class Release:
     def __init__(self, version: str) -> None:
         self.version = version
         self._package = package_of(version)
-        self.reads: int = self.module("gary.formats").READS
+        self.reads: int = self.module(names.released(version, ("gary.model.formats", "READS"))[0]).READS
         self.to_present = Translation(self._present, drops_unknown=False, see=lambda it: ReleaseProxy(it, self))
         self.to_released = Translation(self._released, drops_unknown=True)
 

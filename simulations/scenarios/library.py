@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from importlib.resources import files
 from pathlib import Path
 
-from gary.text_files import TextFileError, read_text
+from gary.text.text_files import TextFileError, read_text
 from simulations import units
 from simulations.scenarios.compose_outline import outline
 from simulations.scenarios.model import Deployments, Hosts, Scenario

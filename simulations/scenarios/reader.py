@@ -15,8 +15,8 @@ from gary.compose import ComposeErrors
 from gary.spec import Origin, Spec, SpecError, to_json
 from gary.spec.limits import NAME, NAME_RULE, NETWORKS_MAX, REPLICAS_MAX
 from gary.spec.platforms import platform
-from gary.text_files import TextFileError
-from gary.toml_files import parse_toml
+from gary.text.text_files import TextFileError
+from gary.text.toml_files import parse_toml
 from simulations import units
 from simulations.content.image_builder import DeclaredImage
 from simulations.faults.base import Fault

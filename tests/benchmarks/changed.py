@@ -25,7 +25,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from gary.core.failover.protocol import vote
+from gary.core.replication.failover.protocol import vote
 from gary.core.replication.home.home import Home
 from tests.changed.plugin import RECORDS
 from tests.simulations.mutations import MUTATIONS

@@ -25,7 +25,7 @@ from statistics import median
 from rich.console import Console
 from rich.table import Table
 
-from gary import operations as ops
+from gary.protocol import operations as ops
 from tests.gary.real_agents import REPOSITORY, RealAgent
 
 APPLICATION = """

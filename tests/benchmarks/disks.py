@@ -23,7 +23,7 @@ from rich.console import Console
 from rich.table import Table
 
 from gary.core.io.snapshot_requests import DeleteSnapshots, TakeSnapshot
-from gary.data import btrfs
+from gary.volumes.replication import btrfs
 from tests.benchmarks.failover import TIMEOUT_S, Database, process_tree_cpu_s
 from tests.engines.databases import IMAGE
 from tests.engines.engines import image_archive

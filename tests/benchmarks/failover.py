@@ -25,7 +25,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from gary.data import btrfs
+from gary.volumes.replication import btrfs
 from tests.benchmarks.measuring import children_cpu_s, cpu_s
 from tests.engines.databases import BALANCES, IMAGE, POSTGRESQL
 from tests.engines.engines import image_archive

@@ -27,7 +27,7 @@ from typing import Final
 from rich.console import Console
 from rich.table import Table
 
-from gossip.dialler import split_address
+from gossip.connections.dialler import split_address
 from gossip.nng import NngTransport
 from gossip.testing import Node, Recorder, node_id
 from gossip.transport import SERVER_NAME, Credentials, Lane, Peer, TransportConfig

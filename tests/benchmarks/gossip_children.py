@@ -10,7 +10,7 @@ from dataclasses import asdict
 from typing import IO, Any
 
 from gary.core.io.certificate_requests import CaCreated, Certified, Certify, CreateCa, Keys, MakeKeys
-from gary.daemon.certificates import answer
+from gary.daemon.access.certificates import answer
 from gossip.transport import Credentials
 from tests.benchmarks.gossip_agents import Plan
 

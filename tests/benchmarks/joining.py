@@ -23,16 +23,16 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from gary import operations as ops
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
+from gary.core.access.trust.join_request import Approval, addressee, create_join_request, encode, open_answer
+from gary.core.access.trust.keys import KeyPair, node_id_of
+from gary.core.access.trust.tokens import read
 from gary.core.io.certificate_requests import Keys, MakeKeys
 from gary.core.io.io_requests import SendJoinRequest
-from gary.core.trust.join_request import Approval, addressee, create_join_request, encode, open_answer
-from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.tokens import read
-from gary.daemon.certificates import answer
-from gary.daemon.join_transport import send_join_request
+from gary.daemon.access.certificates import answer
+from gary.daemon.access.join_transport import send_join_request
+from gary.protocol import operations as ops
 from gossip import load_transport
 
 TABLE_WIDTH = 100

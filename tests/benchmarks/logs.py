@@ -17,9 +17,9 @@ import time
 from rich.console import Console
 from rich.table import Table
 
-from gary import operations as ops
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
+from gary.protocol import operations as ops
 from tests.benchmarks.measuring import cpu_s, wait_until
 
 TIMEOUT_S = 60.0

@@ -25,10 +25,10 @@ from pathlib import Path
 
 from gary.config import AgentConfig
 from gary.core.replication.home.snapshot_schedule import INTERVAL_S
-from gary.data import btrfs
-from gary.data.snapshots import Store
-from gary.data.store_directory import DATA, StoreDirectory, copy_for_sending
-from gary.data.stores import Stores
+from gary.volumes.replication import btrfs
+from gary.volumes.replication.snapshots import Store
+from gary.volumes.replication.store_directory import DATA, StoreDirectory, copy_for_sending
+from gary.volumes.replication.stores import Stores
 
 Figures = dict[str, float]
 Load = Callable[[float], Figures]

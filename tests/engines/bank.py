@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from gary.data.store_directory import INCOMING
+from gary.volumes.replication.store_directory import INCOMING
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.mariadb import mariadb_layer

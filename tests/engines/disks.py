@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from gary.syscalls import syncfs
+from gary.system.syscalls import syncfs
 from tests.engines.loop_devices import break_device
 from tests.engines.namespaces import COMMAND_TIMEOUT_S, Machine, run
 

@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import urlencode
 
-from gary.data import btrfs
+from gary.volumes.replication import btrfs
 from tests.engines.disks import Disk
 from tests.engines.hosts import Host
 from tests.engines.loop_devices import break_device

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from gary.data import btrfs
+from gary.volumes.replication import btrfs
 
 _LOOP_SET_STATUS64, _LOOP_GET_STATUS64 = 0x4C04, 0x4C05
 _STATUS_BYTES, _SIZE_LIMIT_OFFSET = 232, 32

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from gary.identity import is_one_off
+from gary.model.identity import is_one_off
 from tests.engines.agents import CommandResult
 from tests.engines.compose_projects import compose, write
 from tests.engines.engines import IMAGE, EngineError, RunningContainer, request

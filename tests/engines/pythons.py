@@ -1,7 +1,7 @@
 """Installs this checkout with other versions of Python or of its libraries.
 
 micromamba downloads the Pythons from conda-forge. Those builds lack several functions of ``os`` (see
-``gary/syscalls.py``), like other portable builds.
+``gary/system/syscalls.py``), like other portable builds.
 """
 
 from __future__ import annotations

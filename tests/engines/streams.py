@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from gary.cli import key_file
+from gary.cli.access import key_file
 from tests.engines.hosts import Host
 from tests.engines.releases import PRESENT
 

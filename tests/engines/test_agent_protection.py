@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 BLOCKED_CALL = """
 import pathlib, subprocess, sys, threading
-from gary.data import btrfs
+from gary.volumes.replication import btrfs
 
 script = 'fsfreeze --freeze "$0"; echo; timeout 10 cat; fsfreeze --unfreeze "$0"'
 with subprocess.Popen(["sh", "-c", script, sys.argv[1]], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as freezer:

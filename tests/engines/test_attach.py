@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.process_streams import Stdio, attach
-from gary.errors import CommandError
+from gary.cli.containers.process_streams import Stdio, attach
+from gary.model.errors import CommandError
 from gary.transfer.base import StreamKind
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host

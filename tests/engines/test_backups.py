@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.data.restores import LOADING
+from gary.core.deployments.backups.restores import LOADING
 from gary.core.replication.operations import COPYING
 from tests.engines.engines import image_archive
 from tests.engines.floating import FLOATING, get, visitor

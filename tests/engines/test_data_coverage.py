@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.data.anonymous_volumes import SETTLE_S, WATCH_S
+from gary.core.deployments.volumes.anonymous_volumes import SETTLE_S, WATCH_S
 from tests.engines.compose_projects import (
     WITHIN_S,
     compose,

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gary.core.failover.protocol import WAIT_S
+from gary.core.replication.failover.protocol import WAIT_S
 from tests.engines.agents import high_priority
 from tests.engines.bank import FAILOVER, MARIADB, MAX_DATA_LOSS_S, POSTGRESQL, SQLITE, TIMEOUT_S, Bank, bank
 from tests.engines.hosts import Cluster, Host, in_parallel

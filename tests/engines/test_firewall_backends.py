@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from tests.engines.applications import SLEEP
 from tests.engines.dockers import DEFAULT
 from tests.engines.hosts import Host, cluster

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from gary.core.failover.protocol import LEASE_S
+from gary.core.replication.failover.protocol import LEASE_S
 from tests.engines.disks import FAIL_A_COMMIT, write_metadata_until_it_fails
 from tests.engines.engines import IMAGE
 from tests.engines.host_faults import full_disk, paused

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from tests.engines.applications import SLEEP
 from tests.engines.host_faults import changed_address, clone
 from tests.engines.hosts import Cluster, Host, cluster

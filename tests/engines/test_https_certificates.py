@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from gary.core.deployments.https.certificate_watch import GRACE_S
+from gary.core.deployments.networks.https.certificate_watch import GRACE_S
 from tests.engines.https import acme_server, build_traefik, load_nginx, site
 from tests.engines.namespaces import address
 from tests.engines.requirement import require_btrfs

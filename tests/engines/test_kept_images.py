@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.compose import load
 from gary.core.client.local_artifacts import LocalArtifacts, RunningImage
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import to_json
 from tests.engines.applications import SLEEP, application
 from tests.engines.dockers import CLASSIC, INSTALLED, Docker, also_on

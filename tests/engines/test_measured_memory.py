@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.runtime.container_memory import VICTIM_SCORE
+from gary.runtime.linux.container_memory import VICTIM_SCORE
 from tests.engines.applications import application
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, cluster, in_parallel
 from tests.engines.small_hosts import CGROUPS, MEMORY_BYTES

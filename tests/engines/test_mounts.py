@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker.runtime import DockerRuntime
 from tests.engines.applications import SLEEP, application, slots
 from tests.engines.hosts import Cluster, Host
 from tests.engines.networked import anywhere

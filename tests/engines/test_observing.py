@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.images.docker import Docker
 from gary.cli.images.shared_engine import images_from_agent
 from gary.network.dns.process import PROCESS_NAME

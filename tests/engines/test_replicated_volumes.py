@@ -28,7 +28,7 @@ TIMEOUT_S = 90.0
 PRUNES = 25
 LOOK = """
 import sys, pathlib
-from gary.runtime.writable_layer import changed_directories
+from gary.runtime.linux.writable_layer import changed_directories
 print(*changed_directories(pathlib.Path("/proc", sys.argv[1]), 0, ()))
 """
 # Like Redis, the old version saves only when it stops, and does not start on a dump in a newer format.

@@ -17,8 +17,8 @@ pytestmark = [pytest.mark.engine, pytest.mark.soak]
 _OPEN = """
 import pathlib, sys
 from gary.config import AgentConfig
-from gary.data.snapshots import Store
-from gary.data.stores import Stores
+from gary.volumes.replication.snapshots import Store
+from gary.volumes.replication.stores import Stores
 print(Stores(AgentConfig(pathlib.Path(sys.argv[1]))).open(Store("a", "shop", "b", "db/1")).path)
 """
 

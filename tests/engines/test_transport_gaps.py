@@ -14,7 +14,7 @@ import pytest
 
 from gossip import Lane
 from gossip.certificates import Authority
-from gossip.recovery import GIVE_UP_S
+from gossip.connections.recovery import GIVE_UP_S
 from gossip.testing import node_id
 from tests.engines.namespaces import Machine, Switch, address
 from tests.engines.requirement import require_engines, require_programs

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gary.data.snapshots import IMAGE_BYTES_MIN
+from gary.volumes.replication.snapshots import IMAGE_BYTES_MIN
 from tests.engines.bank import FAILOVER, POSTGRESQL, SQLITE, TIMEOUT_S, Bank, bank
 from tests.engines.host_faults import gap
 from tests.engines.hosts import Cluster

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from gary import __version__
-from gary.data.store_directory import INCOMING
+from gary.volumes.replication.store_directory import INCOMING
 from tests.engines.agents import CommandResult, high_priority
 from tests.engines.applications import slots
 from tests.engines.clients import Client, Counting, asking, web_page

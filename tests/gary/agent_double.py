@@ -13,7 +13,7 @@ from typing import Any
 from gary.api.connections import Limits
 from gary.api.server import Answer, Api, Arguments
 from gary.config import ControlSocket
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 
 CLUSTER = b"c" * 16
 FIRST_QUESTIONS: dict[str, Any] = {

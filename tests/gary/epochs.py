@@ -11,7 +11,7 @@ from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from tests.gary.facts import Copy
 
 _numbers = itertools.count(1)

@@ -14,7 +14,7 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import DocumentMember, Promise, PromiseState, Role, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.resources import AvailableResources
-from gary.identity import Claim, Generation, NodeId, Slot
+from gary.model.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
 
 NODES: tuple[NodeId, ...] = tuple(f"{number:032x}" for number in range(1, 9))

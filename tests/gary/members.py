@@ -11,8 +11,6 @@ from ipaddress import IPv4Network
 from types import MappingProxyType, SimpleNamespace
 
 from crdt import Replica
-from gary import formats
-from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
@@ -25,7 +23,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.conditions import Conditions
 from gary.core.host.resources import AvailableResources
 from gary.core.io.effects import Effect, Event, Persist
-from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
@@ -41,9 +38,12 @@ from gary.core.messaging.messages import (
     decode,
     encode,
 )
-from gary.core.reservations import Reservations
-from gary.core.retained_data import RetainedData
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.core.nodes.advertising import Settings
+from gary.core.nodes.reservations import Reservations
+from gary.core.volumes.known_directories import KnownDirectories
+from gary.core.volumes.retained_data import RetainedData
+from gary.model import formats
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container, StartRequest
 from gary.spec import Mode, Service
 from gary.storage.base import AppendChanges, PutSnapshot

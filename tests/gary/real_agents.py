@@ -13,11 +13,11 @@ from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.demo.cluster import free_ports
 from gary.cli.demo.engines import ProcessEngine
 from gary.cli.exit_codes import AgentUnreachable
+from gary.protocol import operations as ops
 
 REPOSITORY = Path(__file__).parents[2]
 WAIT_S = 30.0

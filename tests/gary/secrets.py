@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgpack
 
-from gary.runtime import linux_processes
+from gary.runtime.linux import processes as linux_processes
 from gary.storage.sqlite import FILE_NAME
 
 LENGTH_MIN = 12

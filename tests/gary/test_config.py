@@ -30,8 +30,8 @@ from gary.config import (
     with_bind,
 )
 from gary.daemon.log_format import configure_logging
-from gary.errors import ConfigError
-from gary.host_and_port import join_address, split_address
+from gary.model.errors import ConfigError
+from gary.text.host_and_port import join_address, split_address
 from tests.examples import examples
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.filesystem import exists
+from gary.system.filesystem import exists
 
 UNEXAMINABLE = "x" * 300
 """Too long for a file name. Unlike a permission error, this also fails for root."""

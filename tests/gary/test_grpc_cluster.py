@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
+from gary.protocol import operations as ops
 from tests.gary.real_agents import RealAgent
 
 pytestmark = pytest.mark.long

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.identity import (
+from gary.model.identity import (
     Claim,
     Generation,
     deployment_id,

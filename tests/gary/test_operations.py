@@ -10,12 +10,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from gary import operations
 from gary.core.commands.dispatch import Commands
-from gary.operations import DEPLOYMENT_KEYS, OPERATIONS, Caller, Operation, Trait
+from gary.protocol import operations
+from gary.protocol.operations import DEPLOYMENT_KEYS, OPERATIONS, Caller, Operation, Trait
 from simulations.releases import archive
 
-CORE = Path(operations.__file__).parent / "core"
+CORE = Path(operations.__file__).parents[1] / "core"
 CALLBACK_WAITS = (
     "requests.ask",
     "questions.ask",
@@ -47,8 +47,8 @@ def test_names_and_routes_are_unique():
 
 @pytest.mark.long
 def test_only_the_dispatcher_replies_and_no_handler_waits_through_a_callback():
-    files = {*(CORE / "commands").rglob("*.py"), CORE / "moves" / "planning.py"}
-    files -= {CORE / "commands" / "dispatch.py", CORE / "commands" / "access.py"}
+    files = {*(CORE / "commands").rglob("*.py"), CORE / "volumes/moves/planning.py"}
+    files -= {CORE / "commands" / "dispatch.py", CORE / "commands/access/lost_access.py"}
     found = [
         f"{file.name}:{node.lineno}"
         for file in files

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import UnixConnection
+from gary.cli.connection.client import UnixConnection
+from gary.protocol import operations as ops
 from tests.gary.real_agents import REPOSITORY, RealAgent
 from tests.inboxes import webhook
 
@@ -97,9 +97,9 @@ def run_pinned(directory: Path, before: str, after: str, limit: str = "") -> sub
     program = f"""
 import asyncio, importlib, os, pkgutil, resource, sys
 {limit}
-from gary.pinned_code import PinnedCode
+from gary.system.pinned_code import PinnedCode
 PinnedCode.pin()
-from gary.child_processes import start_module
+from gary.system.child_processes import start_module
 {textwrap.dedent(before)}
 print(flush=True)
 input()
@@ -117,15 +117,17 @@ input()
 
 @pytest.mark.long
 def test_all_code_of_the_agent_and_its_child_processes_loads_after_an_upgrade(installed: Path) -> None:
-    of_the_client = ("gary.cli", "gary.compose", "gary.packaging", "gary.samples")
+    of_the_client = ("gary.cli", "gary.compose", "gary.packaging", "gary.cli.demo.samples")
     names = [".".join(file.relative_to(installed).with_suffix("").parts) for file in installed.glob("gary/*/**/*.py")]
     names = [name for name in names if not name.startswith(of_the_client) and not name.endswith(("__", "testing"))]
-    names.remove("gary.daemon.notifier")  # Its libraries are pinned once there is a receiver; see the next test.
+    names.remove(
+        "gary.daemon.notifications.notifier"
+    )  # Its libraries are pinned once there is a receiver; see the next test.
     assert "gary.core.replication.group" in names
     (installed / "names.json").write_text(json.dumps(names))
     ended = run_pinned(
         installed,
-        "from gary.daemon import launch; launch.load(); import gossip.nng, gary.runtime.docker, json",
+        "from gary.daemon import launch; launch.load(); import gossip.nng, gary.runtime.docker.runtime, json",
         f"""
         for name in json.load(open({str(installed / "names.json")!r})):
             importlib.import_module(name)

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import frozen_text, reasons
-from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
-from gary.reasons import ReasonCode
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
+from gary.model import frozen_text, reasons
+from gary.model.reasons import ReasonCode
 from gary.runtime.errors import RegistryTrouble
 from gossip import transport
 

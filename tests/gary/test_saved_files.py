@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cli.commands.join import _token
+from gary.cli.access.key_file import UnusableKey, load_key
 from gary.cli.exit_codes import BadInput
-from gary.cli.key_file import UnusableKey, load_key
+from gary.cli.nodes.join import _token
 from gary.compose import ComposeErrors, load
 from gary.config import resolve
-from gary.errors import ConfigError
-from gary.text_files import TextFileError, decoded
-from gary.toml_files import parse_toml
+from gary.model.errors import ConfigError
+from gary.text.text_files import TextFileError, decoded
+from gary.text.toml_files import parse_toml
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError
 

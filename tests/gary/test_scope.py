@@ -12,7 +12,7 @@ import pytest
 
 from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
-from gary.core.cluster import NodeChange
+from gary.core.access.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
 from gary.core.deployments.documents.document_sync import COMPARE_S, Replication
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
 from gary.core.deployments.documents.state import Role
@@ -30,8 +30,8 @@ from gary.core.messaging.messages import (
     Snapshot,
     Sync,
 )
-from gary.core.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
-from gary.identity import Generation
+from gary.core.nodes.cluster import NodeChange
+from gary.model.identity import Generation
 from tests.gary.facts import G1, INSTANCE, NODES, A, B, C, D, service, spec
 from tests.gary.members import ID, Member, group, is_level, later, talk
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.shell_commands import shell_command, with_invocation
+from gary.text.shell_commands import shell_command, with_invocation
 
 INVOCATION = shell_command("gary --socket {}", Path("/a b"))
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.syscalls import memfd_create, pidfd_open, setns, spawn_session
+from gary.system.syscalls import memfd_create, pidfd_open, setns, spawn_session
 
 REPOSITORY = Path(__file__).parents[2]
 VARY_BY_BUILD = ("errno", "fcntl", "os", "resource", "select", "signal", "socket", "ssl", "time")

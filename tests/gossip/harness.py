@@ -35,9 +35,9 @@ from gossip import (
     TimerKind,
     VersionRange,
 )
-from gossip.digest import Digest
-from gossip.directory import Publication
-from gossip.messages import (
+from gossip.membership.digest import Digest
+from gossip.membership.directory import Publication
+from gossip.membership.messages import (
     Ack,
     Buckets,
     Message,

@@ -8,9 +8,9 @@ import msgpack
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Claim, Incarnation, Member, Status
-from gossip.directory import NEVER, Publication
-from gossip.member import DOWN_FOR_S_MAX, INCARNATION_MAX
-from gossip.messages import (
+from gossip.membership.directory import NEVER, Publication
+from gossip.membership.member import DOWN_FOR_S_MAX, INCARNATION_MAX
+from gossip.membership.messages import (
     Ack,
     Buckets,
     Join,

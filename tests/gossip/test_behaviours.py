@@ -11,9 +11,9 @@ from dataclasses import replace
 import pytest
 
 from gossip import Advertisement, Claim, Incarnation, Joined, Lane, Peer, SetTimer, Status, SwimConfig, TimerKind
-from gossip.directory import Publication
-from gossip.dissemination import Broadcasts
-from gossip.messages import Ack, Nack, Ping, Records, encode, frame, frame_head
+from gossip.membership.directory import Publication
+from gossip.membership.dissemination import Broadcasts
+from gossip.membership.messages import Ack, Nack, Ping, Records, encode, frame, frame_head
 from tests.gossip.harness import (
     CLUSTER,
     CONFIG,

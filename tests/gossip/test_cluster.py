@@ -7,8 +7,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Peer, Status, SwimConfig
-from gossip.digest import BUCKETS, bucket_of
-from gossip.messages import Buckets, Message, Records, Versions, Wanted
+from gossip.membership.digest import BUCKETS, bucket_of
+from gossip.membership.messages import Buckets, Message, Records, Versions, Wanted
 from simulations.gossip_cluster import Agent
 from tests.gossip.harness import (
     CONFIG,

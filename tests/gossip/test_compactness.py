@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Claim, Incarnation, Lane, Member, Publication, Roll, Status, SwimConfig
-from gossip.membership import Roster
-from gossip.messages import Join, Records, Welcome, frame, frame_head
+from gossip.membership.member_table import Roster
+from gossip.membership.messages import Join, Records, Welcome, frame, frame_head
 from tests.gossip.harness import (
     CLUSTER,
     CONFIG,

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossip import connections, framing
-from gossip import dialler as dialling
-from gossip.connections import LaneConnections
-from gossip.dialler import Dial, Dialler
+from gossip.connections import dialler as dialling
+from gossip.connections import framing, pool
+from gossip.connections.dialler import Dial, Dialler
+from gossip.connections.framing import Batch, Hello
+from gossip.connections.pool import LaneConnections
+from gossip.connections.tcp_sockets import TcpState
 from gossip.errors import BadFrame, TransportError
-from gossip.framing import Batch, Hello
-from gossip.tcp_sockets import TcpState
 from gossip.testing import Recorder, node_id
 from gossip.traffic import Traffic
 from gossip.transport import GUEST, Lane, Peer, TransportConfig
@@ -230,7 +230,7 @@ class Lab:
             return False
 
     def check_bounds(self) -> None:
-        most = CONFIG.connections_max + connections.PENDING_HANDSHAKES_MAX + connections.GUESTS_MAX
+        most = CONFIG.connections_max + pool.PENDING_HANDSHAKES_MAX + pool.GUESTS_MAX
         assert not self.link.sent_to_closed_pipes
         assert self.end.connections <= len(self.link.open) <= most
         assert not self.link.proves or not self.expelled & self.connected().keys()
@@ -277,8 +277,8 @@ def test_only_a_bounded_number_of_connections_is_kept(arrivals: list[tuple[str, 
                 lab.take(PipeReceives(pipe, framing.encode_hello(Hello(name, bytes(8), "", Lane.PROBE))))
             lab.check_bounds()
             nodes = lab.connected()
-            assert all(nodes[node] <= connections.ACCEPTED_OF_NODE_MAX for node in NAMES[1:-1])
-            assert nodes[NAMES[-1]] <= connections.GUESTS_OF_NAME_MAX
+            assert all(nodes[node] <= pool.ACCEPTED_OF_NODE_MAX for node in NAMES[1:-1])
+            assert nodes[NAMES[-1]] <= pool.GUESTS_OF_NAME_MAX
         await lab.close()
 
     asyncio.run(run())

@@ -8,9 +8,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossip.handshake_limiter import address_of
-from gossip.tcp_cork import CORKED_S, Corks
-from gossip.tcp_sockets import TcpSockets
+from gossip.connections.handshake_limiter import address_of
+from gossip.connections.tcp_cork import CORKED_S, Corks
+from gossip.connections.tcp_sockets import TcpSockets
 
 pytestmark = pytest.mark.skipif(not TcpSockets.work_here(), reason="TCP_CORK is Linux's")
 

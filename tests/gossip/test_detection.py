@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Claim, Evidence, Incarnation, MemberChanged, Peer, Status, SwimConfig, TimerKind
-from gossip.directory import Publication
-from gossip.messages import Ack, Nack, Ping, PingRequest
-from gossip.suspicion import Suspicions, suspicion_timeout_s
+from gossip.membership.directory import Publication
+from gossip.membership.messages import Ack, Nack, Ping, PingRequest
+from gossip.membership.suspicion import Suspicions, suspicion_timeout_s
 from gossip.transport import HUNG_UP
 from tests.gossip.harness import Solo, address_of, alive, dead, left, node_id, of_type, ping, pinged, suspect
 

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Claim, Incarnation, Publication, Send, Status, SwimConfig
-from gossip.digest import LATEST_MAX, Digest
-from gossip.messages import Ack, News, Records
+from gossip.membership.digest import LATEST_MAX, Digest
+from gossip.membership.messages import Ack, News, Records
 from tests.examples import examples
 from tests.gossip.harness import Network, Solo, alive, dead, member, mentions, node_id, ping, suspect
 

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.directory import Advertisement, Directory, Publication
-from gossip.member import Incarnation
+from gossip.membership.directory import Advertisement, Directory, Publication
+from gossip.membership.member import Incarnation
 
 CHANGES = st.lists(st.tuples(st.sampled_from("abc"), st.none() | st.text("xyz", max_size=3)), max_size=6)
 """Nodes with the letters that they advertise as names. None forgets the node."""

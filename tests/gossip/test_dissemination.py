@@ -6,9 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Advertisement, AdvertisementChanged, Claim, EpochRaised, Incarnation, Status, SwimConfig, TimerKind
-from gossip.directory import Publication
-from gossip.dissemination import Broadcasts
-from gossip.messages import Ping
+from gossip.membership.directory import Publication
+from gossip.membership.dissemination import Broadcasts
+from gossip.membership.messages import Ping
 from tests.gossip.harness import Solo, alive, dead, left, node_id, ping, suspect
 
 

@@ -5,8 +5,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip import Advertisement, Claim, Forgotten, Incarnation, MemberChanged, Peer, Status, SwimConfig
-from gossip.directory import Publication
-from gossip.messages import Ack, Buckets, Join, Message, Nack, Ping, PingRequest, Records, Versions, Wanted
+from gossip.membership.directory import Publication
+from gossip.membership.messages import Ack, Buckets, Join, Message, Nack, Ping, PingRequest, Records, Versions, Wanted
 from simulations.gossip_cluster import Agent
 from tests.examples import examples
 from tests.gossip.harness import (

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip import Advertisement, Deliver, Effect, Incarnation, Lane, Send
-from gossip.messages import Ack, Join, Message, Payload, PingRequest, Refuse, encode, frame, frame_head
+from gossip.membership.messages import Ack, Join, Message, Payload, PingRequest, Refuse, encode, frame, frame_head
 from simulations.gossip_cluster import Agent
 from tests.gossip.harness import CLUSTER, Network, Solo, alive, left, node_id, ping
 

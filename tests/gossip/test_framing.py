@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip import framing
+from gossip.connections import framing
+from gossip.connections.framing import Batch, Flow, Hello
 from gossip.errors import BadFrame
-from gossip.framing import Batch, Flow, Hello
 from gossip.transport import GUEST, Lane
 
 hellos = st.builds(

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip import BadFrame, Lane, MemberChanged, Status, SwimConfig
-from gossip.messages import Frame, decode
+from gossip.membership.messages import Frame, decode
 from simulations.gossip_cluster import Agent
 from tests.examples import examples
 from tests.gossip.harness import Network, Solo, assert_bounded, node_id

@@ -18,9 +18,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip import handshake_limiter
-from gossip.dialler import join_address
-from gossip.handshake_limiter import HandshakeLimiter, source, surplus
+from gossip.connections import handshake_limiter
+from gossip.connections.dialler import join_address
+from gossip.connections.handshake_limiter import HandshakeLimiter, source, surplus
 from tests.gossip.sockets import ClockAhead, eventually, run_with_clock
 
 pytestmark = pytest.mark.skipif(not HandshakeLimiter.works_here(), reason="open sockets can be listed only on Linux")

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Evidence, Status, SwimConfig
-from gossip.local_health import LocalHealth
-from gossip.messages import Ack, Nack
+from gossip.membership.local_health import LocalHealth
+from gossip.membership.messages import Ack, Nack
 from tests.gossip.harness import Network, Solo, alive, dead, hold_dead, node_id, pinged, settled_cluster, suspect
 
 EVENTS = ("better", "worse", "silence", "explained")

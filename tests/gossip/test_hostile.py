@@ -5,8 +5,20 @@ from collections.abc import Sequence
 import pytest
 
 from gossip import Advertisement, Claim, Incarnation, Lane, Member, MemberChanged, Peer, Status, SwimConfig
-from gossip.directory import Directory, Publication
-from gossip.messages import Ack, Join, Message, Ping, PingRequest, Records, Refuse, Welcome, encode, frame, frame_head
+from gossip.membership.directory import Directory, Publication
+from gossip.membership.messages import (
+    Ack,
+    Join,
+    Message,
+    Ping,
+    PingRequest,
+    Records,
+    Refuse,
+    Welcome,
+    encode,
+    frame,
+    frame_head,
+)
 from simulations.gossip_cluster import Agent
 from tests.gossip.harness import (
     CLUSTER,

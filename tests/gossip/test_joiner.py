@@ -3,9 +3,9 @@
 import pytest
 
 from gossip import Advertisement, Forgotten, Incarnation, Joined, JoinFailed, JoinFailure, Peer, Status, SwimConfig
-from gossip.directory import Publication
-from gossip.member import Claim, Member
-from gossip.messages import VERSIONS, Join, Ping, Refuse, Welcome, frame, frame_head
+from gossip.membership.directory import Publication
+from gossip.membership.member import Claim, Member
+from gossip.membership.messages import VERSIONS, Join, Ping, Refuse, Welcome, frame, frame_head
 from tests.gossip.harness import CLUSTER, Network, Solo, address_of, alive, dead, left, node_id, of_type, suspect
 
 OTHER_CLUSTER = b"another cluster!"

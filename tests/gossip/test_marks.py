@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Incarnation, MarkDiffers
-from gossip.messages import Ack, Ping, decode, encode, frame, frame_head
+from gossip.membership.messages import Ack, Ping, decode, encode, frame, frame_head
 from tests.gossip.harness import CLUSTER, CONFIG, Solo, address_of, node_id, of_type
 
 MARK = 7

@@ -8,8 +8,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip import Advertisement, BadFrame, Claim, Incarnation, Lane
-from gossip.directory import Publication
-from gossip.messages import ARRAY_LENGTH_MAX, VERSIONS, Message, Nack, News, Payload, decode, encode, frame, frame_head
+from gossip.membership.directory import Publication
+from gossip.membership.messages import (
+    ARRAY_LENGTH_MAX,
+    VERSIONS,
+    Message,
+    Nack,
+    News,
+    Payload,
+    decode,
+    encode,
+    frame,
+    frame_head,
+)
 from tests.gossip.harness import CLUSTER, Solo, alive, make_swim, node_id
 from tests.gossip.strategies import any_nodes, messages, plain
 

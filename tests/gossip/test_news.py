@@ -5,8 +5,8 @@ from collections.abc import Sequence
 import pytest
 
 from gossip import Claim, Effect, Heard, NewsTooLarge, SwimConfig, TimerKind
-from gossip.dissemination import Broadcasts
-from gossip.messages import Ack, News
+from gossip.membership.dissemination import Broadcasts
+from gossip.membership.messages import Ack, News
 from simulations.gossip_cluster import Agent
 from tests.gossip.harness import CONFIG, Network, Solo, alive, dead, left, node_id, of_type, ping
 

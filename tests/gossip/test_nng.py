@@ -13,11 +13,11 @@ from typing import Any
 import pynng as untyped_pynng
 import pytest
 
-from gossip import connections, framing
-from gossip import dialler as dialling
-from gossip.dialler import join_address, split_address
+from gossip.connections import dialler as dialling
+from gossip.connections import framing, pool
+from gossip.connections.dialler import join_address, split_address
+from gossip.connections.framing import Batch, Hello
 from gossip.errors import TransportError
-from gossip.framing import Batch, Hello
 from gossip.nng import NngTransport
 from gossip.testing import Node, Received, Recorder, TransportContract, node_id
 from gossip.transport import Lane, Peer, Transport, TransportConfig
@@ -264,7 +264,7 @@ def test_connections_that_both_sides_made_at_once_become_one() -> None:
             await bob.heard.frame(b"hello")
             await alice.heard.frame(b"hello")
             await eventually(lambda: all(node.transport.counters()["connections"] == 2 for node in (alice, bob)))
-            loop.ahead_s += connections.RETIRE_DELAY_S
+            loop.ahead_s += pool.RETIRE_DELAY_S
             await eventually(lambda: all(node.transport.counters()["connections"] == 1 for node in (alice, bob)))
             dials = [node.transport.counters()["dials"] for node in (alice, bob)]
             for number in range(10):
@@ -394,7 +394,7 @@ def test_a_stopped_peer_blocks_no_others_and_is_disconnected_only_if_it_stays_st
             for _ in range(10):
                 alice.transport.send(peer, Lane.BULK, b"x" * 100_000)
                 await asyncio.sleep(0)
-            loop.ahead_s += connections.STALL_LIMIT_S[Lane.BULK] + 1
+            loop.ahead_s += pool.STALL_LIMIT_S[Lane.BULK] + 1
             alice.transport.send(peer, Lane.BULK, b"still?")
             await eventually(lambda: alice.transport.counters()["connections_stalled"] == 1)
             process.send_signal(signal.SIGCONT)

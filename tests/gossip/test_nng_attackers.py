@@ -19,11 +19,12 @@ from typing import Any
 import pynng as untyped_pynng
 import pytest
 
-from gossip import connections, framing, handshake_limiter, nng
+from gossip import nng
 from gossip.certificates import Authority
-from gossip.dialler import split_address
-from gossip.framing import Batch, Hello
-from gossip.handshake_limiter import address_of
+from gossip.connections import framing, handshake_limiter, pool
+from gossip.connections.dialler import split_address
+from gossip.connections.framing import Batch, Hello
+from gossip.connections.handshake_limiter import address_of
 from gossip.testing import Node, Received, node_id
 from gossip.transport import GUEST, SERVER_NAME, Lane, Peer, TransportConfig
 from tests.gossip.sockets import TIMEOUT_S, ClockAhead, client_context, eventually, run, run_with_clock, started
@@ -195,7 +196,7 @@ async def test_frames_over_the_limit_are_not_delivered(authority: Authority, eve
         sock.send(frames(b"x" * 1_001, b"in order"))
         await alice.heard.frame(b"in order")
         assert alice.transport.counters()["dropped_oversized"] == 1
-        sock.send(frames(b"y" * (connections.BATCH_BYTES + 1_000)))
+        sock.send(frames(b"y" * (pool.BATCH_BYTES + 1_000)))
         await eventually(lambda: alice.transport.counters()["connections"] == len(Lane))
         assert not [received for received in alice.heard.frames if len(received.frame) > 1_000]
 
@@ -203,7 +204,7 @@ async def test_frames_over_the_limit_are_not_delivered(authority: Authority, eve
 @pytest.mark.long
 async def test_a_node_keeps_only_its_newest_connections(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
-        most = connections.ACCEPTED_OF_NODE_MAX
+        most = pool.ACCEPTED_OF_NODE_MAX
         socks = []
         for number in range(3 * most):
             socks.append(await eve.connect(alice))
@@ -224,10 +225,10 @@ async def test_a_node_keeps_only_its_newest_connections(authority: Authority, ev
 @pytest.mark.long
 async def test_connections_without_a_hello_are_limited_per_node(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
-        socks = [await eve.connect(alice) for _ in range(2 * connections.ACCEPTED_OF_NODE_MAX)]
-        await eventually(lambda: sum(bool(sock.pipes) for sock in socks) <= connections.ACCEPTED_OF_NODE_MAX)
+        socks = [await eve.connect(alice) for _ in range(2 * pool.ACCEPTED_OF_NODE_MAX)]
+        await eventually(lambda: sum(bool(sock.pipes) for sock in socks) <= pool.ACCEPTED_OF_NODE_MAX)
         surplus = alice.transport.counters()["connections_surplus"]
-        assert surplus == len(socks) - connections.ACCEPTED_OF_NODE_MAX
+        assert surplus == len(socks) - pool.ACCEPTED_OF_NODE_MAX
 
 
 @pytest.mark.long
@@ -238,7 +239,7 @@ async def test_connections_without_a_hello_are_limited_without_tls_too() -> None
         host, port = split_address(alice.transport.address)
         with contextlib.ExitStack() as stack:
             socks = []
-            for _ in range(connections.PENDING_HANDSHAKES_MAX + 10):
+            for _ in range(pool.PENDING_HANDSHAKES_MAX + 10):
                 socks.append(stack.enter_context(pynng.Pair1(polyamorous=True, **NEVER_AGAIN)))
                 await asyncio.to_thread(socks[-1].dial, f"tcp://{host}:{port}", block=True)
             await eventually(lambda: not any(sock.pipes for sock in socks[:10]))

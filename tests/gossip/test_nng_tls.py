@@ -13,9 +13,10 @@ from typing import Any
 import pynng as untyped_pynng
 import pytest
 
-from gossip import connections, nng
+from gossip import nng
 from gossip.certificates import Authority
-from gossip.dialler import split_address
+from gossip.connections import pool
+from gossip.connections.dialler import split_address
 from gossip.errors import TransportError
 from gossip.nng import persevere
 from gossip.testing import Node, Received, node_id
@@ -208,7 +209,7 @@ async def test_a_guest_that_listens_is_not_taken_for_the_dialled_node(authority:
 @pytest.mark.long
 async def test_guests_are_limited_and_evict_no_members(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a busy machine, the first guest would time out too soon.
-    monkeypatch.setattr(connections, "GUEST_STAY_S", 600.0)
+    monkeypatch.setattr(pool, "GUEST_STAY_S", 600.0)
     config = TransportConfig(ONE, "127.0.0.1:0", connections_max=1, credentials=authority.credentials(ONE))
     async with contextlib.AsyncExitStack() as stack:
         one = await stack.enter_async_context(run(config))
@@ -216,17 +217,17 @@ async def test_guests_are_limited_and_evict_no_members(authority: Authority, mon
         other.tell(one, b"a member")
         await one.heard.frame(b"a member")
 
-        names = [GUEST + node_id(100 + number // 6) for number in range(connections.GUESTS_MAX)]
-        names += [names[0]] * (connections.GUESTS_OF_NAME_MAX - 6)
+        names = [GUEST + node_id(100 + number // 6) for number in range(pool.GUESTS_MAX)]
+        names += [names[0]] * (pool.GUESTS_OF_NAME_MAX - 6)
         shown = {name: replace(config, node=name, bind="", credentials=authority.credentials(name)) for name in names}
         for number, name in enumerate(names):
             guest = await stack.enter_async_context(run(shown[name]))
             guest.tell(one, b"%d" % number)
-            if number < connections.GUESTS_MAX:
+            if number < pool.GUESTS_MAX:
                 await one.heard.frame(b"%d" % number)
             else:
                 await guest.heard.failure(one.peer)
-        assert one.transport.counters()["guests_refused"] == len(names) - connections.GUESTS_MAX
+        assert one.transport.counters()["guests_refused"] == len(names) - pool.GUESTS_MAX
         assert one.transport.counters()["connections_evicted"] == 0
         one.tell(other, b"still connected")
         await other.heard.frame(b"still connected")
@@ -238,7 +239,7 @@ async def test_guests_of_one_name_leave_room_for_others(authority: Authority) ->
     async with contextlib.AsyncExitStack() as stack:
         one = await stack.enter_async_context(started(ONE, authority.credentials(ONE)))
         config = TransportConfig(GUEST_NAME, "", credentials=authority.credentials(GUEST_NAME))
-        for number in range(connections.GUESTS_OF_NAME_MAX):
+        for number in range(pool.GUESTS_OF_NAME_MAX):
             guest = await stack.enter_async_context(run(config))
             guest.tell(one, b"%d" % number)
             await one.heard.frame(b"%d" % number)
@@ -260,7 +261,7 @@ def test_a_guest_that_stays_too_long_is_disconnected() -> None:
         async with started(ONE, authority.credentials(ONE)) as one, run(config) as guest:
             guest.tell(one, b"may I join?")
             await one.heard.frame(b"may I join?")
-            loop.ahead_s += connections.GUEST_STAY_S
+            loop.ahead_s += pool.GUEST_STAY_S
             await eventually(lambda: one.transport.counters()["connections"] == 0)
 
     run_with_clock(test)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossip import Status
-from gossip.messages import Nack, Pause, Ping, PingRequest
+from gossip.membership.messages import Nack, Pause, Ping, PingRequest
 from tests.gossip.harness import CONFIG, Solo, alive, ping
 from tests.gossip.test_detection import refuse
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.round_trips import RoundTrip, RoundTrips
+from gossip.membership.round_trips import RoundTrip, RoundTrips
 
 
 def measured(*samples_s: float, every_s: float = 16.0) -> RoundTrip | None:

@@ -37,8 +37,8 @@ from gossip import (
     Send,
     Status,
 )
-from gossip.directory import Publication
-from gossip.messages import (
+from gossip.membership.directory import Publication
+from gossip.membership.messages import (
     Ack,
     Buckets,
     Join,

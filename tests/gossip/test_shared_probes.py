@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.messages import Ping
-from gossip.shared_probes import SharedProbes
+from gossip.membership.messages import Ping
+from gossip.membership.shared_probes import SharedProbes
 from tests.gossip.harness import Solo, hold_dead, ping, pinged, settled_cluster, shared_probe_frames
 
 

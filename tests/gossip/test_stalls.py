@@ -5,10 +5,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from gossip import recovery
-from gossip.pipes import Pipe
-from gossip.stalls import Stalls
-from gossip.tcp_sockets import TcpState
+from gossip.connections import recovery
+from gossip.connections.pipes import Pipe
+from gossip.connections.stalls import Stalls
+from gossip.connections.tcp_sockets import TcpState
 from gossip.transport import Lane
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip import VERSIONS, JoinFailed, JoinFailure, Status, VersionRange
-from gossip.messages import Ack, decode, encode, frame, frame_head
+from gossip.membership.messages import Ack, decode, encode, frame, frame_head
 from tests.gossip.harness import CLUSTER, Network, Solo, alive, hold_dead, node_id, ping
 
 OLD, BOTH, NEW, LATER = VersionRange(1, 1), VersionRange(1, 2), VersionRange(2, 2), VersionRange(3, 4)

@@ -6,7 +6,7 @@ The tests share the hosts, and run in order. All hosts filter reverse paths stri
 import pytest
 import yaml
 
-from gary.runtime.container_memory import VICTIM_SCORE
+from gary.runtime.linux.container_memory import VICTIM_SCORE
 from tests.engines.engines import IMAGE, image_archive
 from tests.engines.namespaces import address
 from tests.engines.requirement import require_btrfs, require_packages

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from gary.core.content.io_requests import IssueTicket
+from gary.core.images.io_requests import IssueTicket
 from gary.core.io.base import IoRequest
 from gary.transfer.base import Content, Source
 from simulations.cluster import Cluster

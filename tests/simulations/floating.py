@@ -6,7 +6,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, cast
 
-from gary.identity import service_of
+from gary.model.identity import service_of
 from gary.spec import Port, Service, Spec
 from simulations.checkers.floating_addresses import AddressHolders, serves
 from simulations.faults.base import Fault, FaultContext, Undo

@@ -14,9 +14,9 @@ from gary.cli.exit_codes import AgentUnreachable
 from gary.core.io.effects import Effect, Notify, Persist, SetAlarm
 from gary.core.io.io_requests import RequestIo
 from gary.core.io.project_requests import AdoptVolumes
-from gary.errors import CommandError, ErrorCode
-from gary.identity import is_one_off, service_of
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import is_one_off, service_of
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.other_containers import OtherContainer, OtherMount
 from gary.spec import to_json

@@ -328,7 +328,7 @@ MUTATIONS = (
     Mutation(
         check="drain",
         bug="a node forgets at a reboot that it is drained",
-        file="gary/core/stored/stored_records.py",
+        file="gary/core/storage/stored_records.py",
         old="return _DRAINED in records",
         new="return False",
         scenario="maintenance",
@@ -336,7 +336,7 @@ MUTATIONS = (
     Mutation(
         check="drain",
         bug="a drain moves a replica away from its anonymous volumes",
-        file="gary/core/deployments/data/home_nodes.py",
+        file="gary/core/deployments/volumes/home_nodes.py",
         old="state.has_data(each) or each in anonymous",
         new="state.has_data(each)",
         scenario="maintenance",
@@ -344,7 +344,7 @@ MUTATIONS = (
     Mutation(
         check="maintenance",
         bug="an undrain is not stored",
-        file="gary/core/commands/drain.py",
+        file="gary/core/commands/nodes/drain.py",
         old="put_drained(is_drained=wanted)",
         new="put_drained(is_drained=True)",
         scenario="maintenance",
@@ -384,7 +384,7 @@ MUTATIONS = (
     Mutation(
         check="supply",
         bug="a downloaded image is not loaded into the engine",
-        file="gary/core/content/deployment_content.py",
+        file="gary/core/images/deployment_content.py",
         old="Want(isinstance(item.content, Image),",
         new="Want(False,",
         scenario="local-image",
@@ -400,7 +400,7 @@ MUTATIONS = (
     Mutation(
         check="moves",
         bug="the target switches to the copy that it took while the service ran",
-        file="gary/core/moves/target.py",
+        file="gary/core/volumes/moves/target.py",
         old="_Step.SWITCH if is_final else _Step.COPY",
         new="_Step.SWITCH",
         scenario="move",
@@ -408,7 +408,7 @@ MUTATIONS = (
     Mutation(
         check="mounts",
         bug="a container starts without its files",
-        file="gary/core/content/mount_preparer.py",
+        file="gary/core/images/mount_preparer.py",
         old="has_files(service) or new",
         new="has_files(service) and new",
         scenario="files-removed",
@@ -416,7 +416,7 @@ MUTATIONS = (
     Mutation(
         check="mounts",
         bug="the cleanup removes the files of a running container",
-        file="gary/mounts/retention.py",
+        file="gary/uploads/retention.py",
         old="labels.deployment == deployment",
         new="labels.deployment != deployment",
         scenario="files-and-lost-node-id",
@@ -424,7 +424,7 @@ MUTATIONS = (
     Mutation(
         check="membership",
         bug="a dead node stays in the list of live nodes",
-        file="gary/core/cluster.py",
+        file="gary/core/nodes/cluster.py",
         old="self.alive.pop(node)",
         new="self.alive.get(node)",
         scenario="host-replaced",
@@ -432,7 +432,7 @@ MUTATIONS = (
     Mutation(
         check="trust",
         bug="a node without the CA key does not renew its certificate",
-        file="gary/core/trust/renewal.py",
+        file="gary/core/access/trust/renewal.py",
         old=".is_certified or ",
         new=".is_certified and ",
         scenario="ca-rotation",
@@ -480,7 +480,7 @@ MUTATIONS = (
     Mutation(
         check="copies",
         bug="locally built images are not replicated",
-        file="gary/core/content/deployment_content.py",
+        file="gary/core/images/deployment_content.py",
         old="artifact.origin is not Origin.PUBLIC",
         new="artifact.origin is Origin.PRIVATE",
         scenario="local-image",
@@ -520,7 +520,7 @@ MUTATIONS = (
     Mutation(
         check="quiet",
         bug="a membership update is gossiped forever",
-        file="gossip/dissemination.py",
+        file="gossip/membership/dissemination.py",
         old=", tier + 1)",
         new=", tier)",
         scenario="no-faults",
@@ -536,7 +536,7 @@ MUTATIONS = (
     Mutation(
         check="content scope",
         bug="the files of a removed deployment stay on disk",
-        file="gary/core/content/manager.py",
+        file="gary/core/images/manager.py",
         old="is_sweep or has_changed",
         new="is_sweep or (has_changed and stocks)",
         scenario="files-removed",
@@ -576,7 +576,7 @@ MUTATIONS = (
     Mutation(
         check="fence",
         bug="voters vote before the lease has expired",
-        file="gary/core/failover/protocol.py",
+        file="gary/core/replication/failover/protocol.py",
         old="LEASE_S: Final = 15.0",
         new="LEASE_S: Final = 30.0",
         scenario="home-isolated",
@@ -592,7 +592,7 @@ MUTATIONS = (
     Mutation(
         check="data loss",
         bug="a copy of any age takes over",
-        file="gary/core/failover/protocol.py",
+        file="gary/core/replication/failover/protocol.py",
         old="copy >= Position(record.term, record.minimum)",
         new="copy >= Position(record.term)",
         scenario="copies-too-old",
@@ -712,7 +712,7 @@ MUTATIONS = (
     Mutation(
         check="addresses",
         bug="a holder that was replaced keeps the address",
-        file="gary/core/floating/holder.py",
+        file="gary/core/networks/floating/holder.py",
         old="if is_outdated or self._is_replaced(state, view) or (is_contested and may_be_replaced):",
         new="if False:",
         scenario="address-holder-lost",
@@ -720,7 +720,7 @@ MUTATIONS = (
     Mutation(
         check="addresses",
         bug="the holder does not renew the address",
-        file="gary/core/floating/holder.py",
+        file="gary/core/networks/floating/holder.py",
         old="elif self._is_due(self._request_at):",
         new="elif False:",
         scenario="address-holder-lost",
@@ -728,7 +728,7 @@ MUTATIONS = (
     Mutation(
         check="addresses",
         bug="the winner does not claim the address again after a partition",
-        file="gary/core/floating/holder.py",
+        file="gary/core/networks/floating/holder.py",
         old="self._command.repeat()",
         new="pass",
         scenario="address-claimed-on-both-sides",
@@ -736,7 +736,7 @@ MUTATIONS = (
     Mutation(
         check="problems",
         bug="a replica that waits for a dead host is no problem",
-        file="gary/core/deployments/health/problems.py",
+        file="gary/core/deployments/status/problems.py",
         old="yield from down or [unplaced]",
         new="yield from () if down else [unplaced]",
         scenario="held-home-lost",

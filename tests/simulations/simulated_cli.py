@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import patch
 
-from gary.cli.agent_choice import AgentChoice
 from gary.cli.app import app
-from gary.cli.client import Client
+from gary.cli.connection.agent_choice import AgentChoice
+from gary.cli.connection.client import Client
 from simulations.cluster import Cluster
 from simulations.host import Host
 

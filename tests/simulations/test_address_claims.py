@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from gary.core.floating.claim_command import REPEAT_S, RETRY
+from gary.core.networks.floating.claim_command import REPEAT_S, RETRY
 from gary.spec import Origin, Service
 from simulations.content.images import make_image
 from tests.simulations.floating import ADDRESS, Site, service, shop

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.deployments.data.anonymous_volumes import SETTLE_S, WATCH_S
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
+from gary.core.deployments.volumes.anonymous_volumes import SETTLE_S, WATCH_S
 from gary.runtime.other_containers import OtherMount
 from gary.spec import Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, to_json
 from gary.spec.caches import as_cache

@@ -16,13 +16,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gary import operations as ops
+from gary.core.access.trust.envelope import sign_command
 from gary.core.agent import Agent
 from gary.core.gossip import PEERS_S
 from gary.core.io.effects import Effect
-from gary.core.trust.envelope import sign_command
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.operations import Caller
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.protocol import operations as ops
+from gary.protocol.operations import Caller
 from gary.storage.base import Stored
 from simulations.cluster import Cluster
 from tests.examples import examples

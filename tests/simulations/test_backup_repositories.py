@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.output.backups import plan_lines
-from gary.errors import CommandError
+from gary.cli.backups.backup_output import plan_lines
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.spec import Port, RestartCondition, RestartPolicy, Retention, Service, to_json
 from tests.simulations.support import first_of
 from tests.simulations.test_backups import DB, GIVEN, Site, on, shop

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
-from gary.core.deployments.data.backup_history import OVERDUE_S
+from gary.core.deployments.backups.backup_history import OVERDUE_S
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.network_services import services_in
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import (

@@ -9,11 +9,11 @@ import pytest
 
 from gary.core.io.snapshot_requests import ReserveSpace, StartFromSnapshot, TakeSnapshot
 from gary.core.replication.group import Group
-from gary.data.snapshots import WriteCheck
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.runtime.base import ContainerState
 from gary.spec import Partition, Port, Spec, scaled
 from gary.spec.replication import Replicate
+from gary.volumes.replication.snapshots import WriteCheck
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
 from simulations.host import Host

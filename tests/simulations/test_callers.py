@@ -7,11 +7,11 @@ from base64 import b64decode, b64encode
 
 import pytest
 
-from gary.core.trust.envelope import sign_command
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, error_in
-from gary.operations import OPERATIONS
-from gary.roles import Role
+from gary.core.access.trust.envelope import sign_command
+from gary.core.access.trust.keys import KeyPair
+from gary.model.errors import CommandError, error_in
+from gary.model.roles import Role
+from gary.protocol.operations import OPERATIONS
 from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled, soak
 
 _VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"

@@ -95,7 +95,7 @@ def test_commands_beyond_the_limit_are_refused_and_counted(monkeypatch):
 
 def test_a_handler_that_cannot_be_loaded_is_reported_with_a_fix(monkeypatch):
     cluster = cluster_of(1, 1)
-    monkeypatch.setitem(sys.modules, "gary.core.commands.upgrade", None)
+    monkeypatch.setitem(sys.modules, "gary.core.commands.nodes.upgrade", None)
     error = cluster.command(cluster.hosts[0], "upgrade", {}).error
     assert "cannot load the code for this command" in str(error)
     assert "restart that agent" in str(error)

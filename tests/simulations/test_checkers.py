@@ -6,21 +6,22 @@ from typing import Any
 import pytest
 
 from crdt import Replica
+from gary.core.access.trust.state import TrustState
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.state import Move, PromiseState
 from gary.core.deployments.scheduling import assignment
 from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
 from gary.core.messaging.messages import Snapshot, encode
-from gary.core.trust.state import TrustState
-from gary.errors import CommandError, ErrorCode
-from gary.identity import Slot
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Slot
 from gary.runtime.base import Health, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, Mount, MountType, Partition, Service, Spec, Update, to_json
 from gary.storage.base import AppendChanges, DeleteRecord, DropDocument, PutRecord, PutSnapshot, Table
-from gossip import Advertisement, Claim, Incarnation, Lane, Member, Peer, Send, Status, Swim, messages
-from gossip.messages import Payload
+from gossip import Advertisement, Claim, Incarnation, Lane, Member, Peer, Send, Status, Swim
+from gossip.membership import messages
+from gossip.membership.messages import Payload
 from gossip.transport import GUEST
 from simulations.checkers import liveness
 from simulations.checkers.acknowledged import Acknowledged

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError
+from gary.core.access.trust.keys import KeyPair
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.runtime.other_containers import OtherMount, OtherVolume
 from gary.spec import Mount, MountType, Partition, Spec, to_json

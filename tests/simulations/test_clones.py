@@ -8,10 +8,10 @@ from typing import cast
 
 import pytest
 
-from gary.core.clones.location import read_location
-from gary.core.clones.original_watch import RECENT_S
-from gary.core.clones.start_check import REBOOT_S, new_node_writes
-from gary.host_faults import HostFault
+from gary.core.nodes.clones.location import read_location
+from gary.core.nodes.clones.original_watch import RECENT_S
+from gary.core.nodes.clones.start_check import REBOOT_S, new_node_writes
+from gary.model.host_faults import HostFault
 from gary.spec import Partition
 from simulations.cluster import Cluster
 from simulations.faults.addresses import AddressChange, Clone, FirewallFlush, change_address, copy_disk, start_checked

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
 from gary.core.host.host_policy import Policy, declined_kinds
-from gary.errors import CommandError
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.spec import (
     Backup,

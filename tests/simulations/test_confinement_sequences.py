@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.effects import CreateContainer, StartContainer
-from gary.daemon.host_access import StartGuard
-from gary.errors import CommandError
-from gary.mounts.directories import MountDirs
-from gary.runtime.docker_volumes import parse_volumes, plan_volumes
+from gary.daemon.access.host_access import StartGuard
+from gary.model.errors import CommandError
+from gary.runtime.docker.volumes import parse_volumes, plan_volumes
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType, Network, Payload, Spec, to_json
 from gary.spec.backups import Retention
 from gary.spec.external import external_files, secret
+from gary.uploads.directories import MountDirs
 from tests.gary.daemon.test_host_access import WithVolumes
 from tests.simulations.support import app, first_of
 from tests.simulations.test_confinement import BACKUP, OWN, PROXY, TOKEN, by_admin, relative, volume

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.host.engines import Engines
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, settled

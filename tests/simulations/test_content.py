@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.agent import Agent
-from gary.core.content.io_requests import Fetch, Find
-from gary.core.content.staging import QUIET_S, STAGED_S
+from gary.core.images.io_requests import Fetch, Find
+from gary.core.images.staging import QUIET_S, STAGED_S
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import RequestIo
 from gary.core.messaging.messages import Request
+from gary.protocol import operations as ops
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
 from gary.transfer.base import Image

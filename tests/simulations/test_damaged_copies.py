@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 
 from gary.core.replication import scrubs
-from gary.data.snapshots import LIVE
 from gary.spec import Partition
+from gary.volumes.replication.snapshots import LIVE
 from simulations.content.data_copies import SIZE_BYTES
 from simulations.content.snapshot_stores import SCRUB_STEPS, UNREADABLE, Blocks
 from simulations.host import Host

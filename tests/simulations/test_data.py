@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import ErrorCode
+from gary.model.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from gary.storage.memory import MemoryStorage

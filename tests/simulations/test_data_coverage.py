@@ -11,7 +11,7 @@ import pytest
 
 from gary.compose import load
 from gary.core.client.local_artifacts import LocalArtifacts
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Origin, Spec, to_json
 from gary.spec.host_data import EMPTY
 from simulations.commands import run

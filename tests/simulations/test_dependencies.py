@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.compose import load
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster

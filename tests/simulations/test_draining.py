@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.core.deployments.data.anonymous_volumes import SETTLE_S
+from gary.core.access.trust.keys import KeyPair
+from gary.core.deployments.volumes.anonymous_volumes import SETTLE_S
 from gary.core.host_shutdown import STALLED_S
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import (
     Constraint,

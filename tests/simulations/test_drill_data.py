@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.errors import CommandError
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.spec import Mount, MountType, Partition, Resources, Spec
 from simulations import driver
 from simulations.host import Host

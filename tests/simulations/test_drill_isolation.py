@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.drills.isolation import isolate
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, error_in
+from gary.model.errors import CommandError, error_in
+from gary.protocol import operations as ops
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Network, Port, Service, to_json
 from simulations.content.placeholders import external

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.spec import BackupMethod, Mount, MountType, Spec
 from gary.spec.host_data import UNKNOWN
 from simulations.host import Host

@@ -8,7 +8,7 @@ import pytest
 
 from gary.core.backups.dumps import IGNORE_SMALL_DUMP, obstacle_to_repeat
 from gary.core.deployments.documents.state import State
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.runtime.base import StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import BackupMethod, BackupPart, Mount, MountType, PartKind, Port, Retention, Service

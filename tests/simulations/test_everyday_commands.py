@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import error_in
+from gary.model.errors import error_in
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, Port, Resources, Service, Spec, to_json
 from simulations.cluster import Cluster

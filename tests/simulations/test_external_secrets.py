@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
-from gary.errors import CommandError
-from gary.operations import OPERATIONS
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, File, FileKind, Payload, Service, Spec, Update, to_json

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.protocol import LEASE_S, RENEW_S
-from gary.core.failover.records import Kind, Report
+from gary.core.replication.failover.protocol import LEASE_S, RENEW_S
+from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.group import Group
 from gary.spec.replication import Replicate
 from simulations.content import fence_workers

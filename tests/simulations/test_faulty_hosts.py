@@ -8,9 +8,9 @@ from typing import Any, cast
 import pytest
 
 from gary.core.host.conditions import LASTING_S, MOVES_AT_ONCE
-from gary.core.host_checks import HEALTH_DOUBT_S_MAX
 from gary.core.io.effects import StopContainer
-from gary.host_faults import HostFault
+from gary.core.nodes.host_checks import HEALTH_DOUBT_S_MAX
+from gary.model.host_faults import HostFault
 from gary.runtime.base import Health
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Healthcheck, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.floating.holder import LIFETIME_S
 from gary.core.host.host_policy import Policy
-from gary.host_faults import HostFault
+from gary.core.networks.floating.holder import LIFETIME_S
+from gary.model.host_faults import HostFault
 from gary.runtime.base import Health
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Healthcheck, Mode, Mount, MountType, Partition, Port, Service, to_json

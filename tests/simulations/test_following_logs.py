@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from gary.core.io.effects import Effect, ReadLogs
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
 from simulations.cluster import Cluster, reply_items

@@ -8,11 +8,11 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from gary import formats
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
-from gary.core.stored.stored_records import put_settled
-from gary.identity import Generation
+from gary.core.storage.stored_records import put_settled
+from gary.model import formats
+from gary.model.identity import Generation
 from gary.runtime.memory import Behaviour
 from gary.spec import Healthcheck, Mount, MountType, Partition, Replicate, Service, Spec, encode
 from gary.storage.base import Need, PutRecord, Table

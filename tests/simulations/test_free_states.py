@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from rich.console import Console, RenderableType
 
-from gary.cli.output.nodes import nodes_table
-from gary.cli.output.status import status_page
+from gary.cli.nodes.nodes_output import nodes_table
+from gary.cli.status.status_output import status_page
 from gary.core.host.host_policy import Policy, declined_kinds
 from gary.core.messaging.messages import CallForVolunteers
 from gary.runtime.base import Capacity

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.host.host_policy import ALL, Policy
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.protocol import RENEW_S, WAIT_S
+from gary.core.replication.failover.protocol import RENEW_S, WAIT_S
 from gary.spec.replication import Replicate
 from gossip import Lane, Peer
 from simulations.cluster import Cluster

@@ -6,7 +6,7 @@ import pytest
 
 from gary.core.deployments.documents.state import State
 from gary.core.io.effects import StartContainer
-from gary.identity import Slot
+from gary.model.identity import Slot
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, MountType, Partition, Service
 from simulations.checkers.data_loss import DataLoss
@@ -63,7 +63,9 @@ def test_a_database_started_without_its_data_is_detected(monkeypatch: pytest.Mon
     (home,) = cluster.running()["web/1"]
     # From here on, no agent knows that the slot has data or must wait for a node that is down.
     monkeypatch.setattr(State, "has_data", lambda state, slot: False)
-    monkeypatch.setattr("gary.core.deployments.data.volume_locations.VolumeLocations.needed_by", lambda self, slot: ())
+    monkeypatch.setattr(
+        "gary.core.deployments.volumes.volume_locations.VolumeLocations.needed_by", lambda self, slot: ()
+    )
     monkeypatch.setattr(
         "gary.core.deployments.scheduling.assignment.reserved_for", lambda state, view, slot: frozenset()
     )

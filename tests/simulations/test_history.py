@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.content.artifacts import retained
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.generations import history
 from gary.core.deployments.generations.history import HISTORY_MAX, PLACEHOLDERS_KEPT
-from gary.image_pins import Origin, Pin, Variant
+from gary.core.images.artifacts import retained
+from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
 from tests.simulations.replicated import database, live_data

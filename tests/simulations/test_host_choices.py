@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.spec import Partition, Port, Spec
 from gary.spec.replication import Replicate
 from simulations.cluster import Cluster

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from gary.compose import ComposeErrors, load
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Partition, decode, encode, from_json, scaled, sources, to_json
 from gary.spec.older_specs import LABEL
 from simulations.content.placeholders import filled

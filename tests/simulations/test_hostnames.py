@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, Mount, MountType, Network, Partition, Service, Spec, to_json
 from gary.spec.hostnames import LABEL, with_hostnames

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.output.problems import other_titles, replica_warnings
+from gary.cli.status.problems_output import other_titles, replica_warnings
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.doctor.findings import Severity
-from gary.core.deployments.https.certificate_watch import FINDINGS_MAX, GRACE_S, INTERVAL_S, NO_PROXY_S, RETRY_S
+from gary.core.deployments.networks.https.certificate_watch import (
+    FINDINGS_MAX,
+    GRACE_S,
+    INTERVAL_S,
+    NO_PROXY_S,
+    RETRY_S,
+)
 from gary.core.io.https_requests import ServedCertificate
 from gary.core.io.io_requests import IoFailure
 from gary.spec import Constraint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.content.io_requests import Fetch
+from gary.core.images.io_requests import Fetch
 from gary.spec import to_json
 from gary.transfer.base import Image
 from simulations.checkers.disk_records import DiskRecords

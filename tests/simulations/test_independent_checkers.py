@@ -12,10 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import simulations
-from gary.core.deployments.data.home_nodes import slots_on_same_host
-from gary.core.deployments.data.volume_locations import Move
 from gary.core.deployments.documents.state import PromiseState, State
-from gary.identity import Generation
+from gary.core.deployments.volumes.home_nodes import slots_on_same_host
+from gary.core.deployments.volumes.volume_locations import Move
+from gary.model.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
 from simulations.checkers.absence import _is_unjustified_withdrawal
 from simulations.checkers.expected import colocated_slots, expected_slots, replica_slots

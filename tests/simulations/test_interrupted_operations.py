@@ -11,7 +11,7 @@ import pytest
 from gary.core.io.effects import Reply
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.operations import HomeOperation, Phase
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Partition
 from simulations.checkers.replicated_writes import Writes, writes_in
 from simulations.content.host_data import Run

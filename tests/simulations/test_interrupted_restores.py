@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.records import read_snapshot, short_id
+from gary.core.replication.failover.records import read_snapshot, short_id
 from gary.core.replication.home.restores import BEFORE_RESTORE
 from gary.runtime.memory import Behaviour
 from gary.spec import Partition, Service

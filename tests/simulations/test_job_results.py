@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from gary.cli.deploy_wait import DeployWatch, Progress
-from gary.cli.output.replica_table import problem_lines
+from gary.cli.deploy.deploy_wait import DeployWatch, Progress
+from gary.cli.status.replica_table import problem_lines
 from gary.core.deployments.jobs.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
+from gary.protocol import operations as ops
 from gary.runtime.base import Container, ContainerState
 from gary.runtime.memory import Behaviour
 from gary.spec import (

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from gary.core.client.local_artifacts import RunningImage, TagsMoved
-from gary.core.deployments.data.anonymous_volumes import SETTLE_S
-from gary.errors import CommandError
+from gary.core.deployments.volumes.anonymous_volumes import SETTLE_S
+from gary.model.errors import CommandError
 from gary.spec import Mount, MountType, Origin, Pin, PullPolicy, Service, Spec
 from gary.spec.caches import as_cache
 from simulations.cluster import Cluster

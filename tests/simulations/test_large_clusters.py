@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from gary.core import advertising
+from gary.core.nodes import advertising
 from gary.storage.base import Table
-from gossip.swim import PEERS_MAX
+from gossip.membership.swim import PEERS_MAX
 from simulations import fault_schedule
 from simulations.cluster import Cluster
 from simulations.run import Run

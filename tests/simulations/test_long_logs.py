@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from gary import operations as ops
 from gary.core.io.effects import Effect
+from gary.protocol import operations as ops
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
 from gossip import Send

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.agent import Agent
 from gary.core.client.operator import Operator
 from gary.core.io.effects import Effect
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.spec import Constraint, Spec, shared_network, to_json
 from simulations.cluster import Cluster, reply_items
 from simulations.content.placeholders import external

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.agent_restart_grace import WAIT_S
 from gary.core.io.io_requests import RequestIo
+from gary.core.nodes.agent_restart_grace import WAIT_S
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, runs, settled

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.core.agent_restart_grace import WAIT_S
+from gary.core.nodes.agent_restart_grace import WAIT_S
 from gary.spec import Partition
 from gary.storage.base import Table
 from gossip import SwimConfig

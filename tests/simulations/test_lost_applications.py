@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.errors import ErrorCode, error_in
+from gary.model.errors import ErrorCode, error_in
 from gary.storage.memory import MemoryStorage
 from gossip import SwimConfig
 from simulations.cluster import Cluster

@@ -2,8 +2,8 @@
 
 import pytest
 
-from gary.core.commands.deploy.deploy_backup_check import WAIT_S
-from gary.errors import CommandError
+from gary.core.commands.deploy.backup_check import WAIT_S
+from gary.model.errors import CommandError
 from gary.spec import to_json
 from tests.simulations.support import settled
 from tests.simulations.test_backups import Site, shop

@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from gary import operations as ops
 from gary.core.host.memory_room import EXHAUSTED, MIB
-from gary.errors import CommandError
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.spec import Constraint, Order, Partition, Service, Spec, Update
 from simulations.memory_use import MemoryUse

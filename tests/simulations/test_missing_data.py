@@ -3,7 +3,7 @@
 import pytest
 
 from gary.core.io.effects import CreateContainer, StartContainer
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.spec.host_data import EMPTY
 from simulations.checkers.base import Checker

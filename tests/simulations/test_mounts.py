@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gary.core.content.io_requests import KeepFiles
+from gary.core.images.io_requests import KeepFiles
 from gary.core.io.effects import Reply, StartContainer
 from gary.core.io.io_requests import RequestIo
 from gary.spec import to_json

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from gary.core.client.local_artifacts import TagsMoved
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Origin, Partition, PullPolicy
 from simulations.content.images import LOGIN
 from tests.simulations.test_kept_images import images_running, with_moved_tag

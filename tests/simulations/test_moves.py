@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.core.deployments.data.data_moves import PEER_DOWN_S_MAX, digest_of
-from gary.core.deployments.data.move_records import DataMove
-from gary.data.base import DataKind, DataMount, FoundData
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.core.deployments.volumes.data_moves import PEER_DOWN_S_MAX, digest_of
+from gary.core.deployments.volumes.move_records import DataMove
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json
+from gary.volumes.base import DataKind, DataMount, FoundData
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from gary.cli.output.endpoints import dns_table
-from gary.cli.output.networks import network_containers_table
+from gary.cli.networks.endpoints_output import dns_table
+from gary.cli.networks.network_output import network_containers_table
 from gary.core.io.effects import CreateContainer, Effect, StartContainer
 from gary.core.io.io_requests import ApplyNetwork, RequestIo
 from gary.network.base import default_host_name

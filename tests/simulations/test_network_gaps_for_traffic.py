@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.records import Kind
-from gary.core.host_checks import ENGINE_RESTART_S
+from gary.core.nodes.host_checks import ENGINE_RESTART_S
+from gary.core.replication.failover.records import Kind
 from gary.core.replication.group import Group
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.spec import Mode, Mount, MountType, Partition, Port, Service, Spec
 from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN

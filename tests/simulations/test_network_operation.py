@@ -9,9 +9,9 @@ from ipaddress import IPv4Network
 import pytest
 from rich.console import Console, RenderableType
 
-from gary.cli.output.endpoints import endpoints_table
-from gary.cli.output.networks import network_warnings
-from gary.cli.output.status import status_page
+from gary.cli.networks.endpoints_output import endpoints_table
+from gary.cli.networks.network_output import network_warnings
+from gary.cli.status.status_output import status_page
 from gary.core.agent import Agent
 from gary.network.base import Wanted
 from gary.network.memory import MemoryNetwork

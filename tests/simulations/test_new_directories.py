@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.path_search import HIDDEN
+from gary.core.volumes.path_search import HIDDEN
 from gary.spec import Constraint, Mode, Mount, MountType, NewDirectory, Partition, Spec, to_json
 from gary.spec.host_data import EMPTY
 from simulations.cluster import Cluster

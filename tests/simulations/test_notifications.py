@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.notifications import manager
 from gary.core.notifications.io_requests import SEND_TIMEOUT_S
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.host_faults import HostFault
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.model.host_faults import HostFault
+from gary.protocol import operations as ops
 from gary.runtime.memory import Behaviour
 from gary.spec import BackupMethod, FailureAction, Healthcheck, Partition, Update
 from gary.storage.base import Table

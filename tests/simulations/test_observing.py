@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.io.io_requests import MeasureUsage, RequestIo
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.base import LogChunk
 from gary.spec import Mode
 from simulations.cluster import Cluster, reply_items

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import ErrorCode
+from gary.model.errors import ErrorCode
 from gary.spec import Partition, to_json
 from simulations.checkers import liveness
 from simulations.cluster import Cluster

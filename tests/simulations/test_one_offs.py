@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
 from gary.core.io.effects import ReadLogs
-from gary.identity import is_one_off, service_of
+from gary.model.identity import is_one_off, service_of
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Port, Service, Spec, to_json
 from tests.simulations.replicated import VOLUME, database

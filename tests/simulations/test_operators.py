@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.replay_guard import WINDOW_S
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect
 from gary.core.messaging.messages import Response
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.replay_guard import WINDOW_S
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS
 from gary.spec import Constraint, Spec, to_json
 from simulations.cluster import Cluster, Watcher
 from simulations.content.placeholders import FORMS, edited

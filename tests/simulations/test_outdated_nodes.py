@@ -10,7 +10,7 @@ import pytest
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.io.effects import Effect, StartContainer
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Mount, MountType, Origin, Partition, Retention, Service, Spec, to_json
 from gary.spec.caches import as_cache
 from gary.storage.base import Write

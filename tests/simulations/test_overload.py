@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.host_faults import Overload
+from gary.model.host_faults import Overload
 from tests.simulations.support import app, cluster_of, first_of, settled
 from tests.simulations.test_gaps import containers, serving_for_a_while
 from tests.simulations.test_notifications import Phone

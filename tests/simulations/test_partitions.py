@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.io.effects import Effect, StartContainer
+from gary.protocol import operations as ops
 from gary.storage.base import Write
 from simulations.checkers import liveness
 from simulations.cluster import Cluster

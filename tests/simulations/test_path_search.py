@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.io.io_requests import RequestIo
-from gary.core.path_search import salted_hash, trail
-from gary.errors import CommandError
+from gary.core.volumes.path_search import salted_hash, trail
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from simulations.cluster import Cluster
 from tests.simulations.test_initial_contents import DATA, beside, cluster_with_data, deploy, shop
 

@@ -10,7 +10,7 @@ import pytest
 from gary.core.agent import Agent
 from gary.core.host.path_reports import NO_REPORT
 from gary.core.node import Node
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.network.base import Wanted, router_of
 from gary.spec import Mode, Service, Spec
 from simulations.cluster import Cluster

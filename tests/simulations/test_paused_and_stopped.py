@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary.cli.output.ps import ps_table
-from gary.cli.output.replica_table import problem_lines
-from gary.cli.output.status import services_table
+from gary.cli.status.ps_output import ps_table
+from gary.cli.status.replica_table import problem_lines
+from gary.cli.status.status_output import services_table
 from gary.cli.terminal import show
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health

@@ -17,9 +17,9 @@ from dataclasses import replace
 import pytest
 
 from gary.core.host.host_policy import VOTE_ONLY
-from gary.errors import CommandError
-from gary.host_faults import HostFault
-from gary.identity import service_of
+from gary.model.errors import CommandError
+from gary.model.host_faults import HostFault
+from gary.model.identity import service_of
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec

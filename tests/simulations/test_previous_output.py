@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.cli import failed_container_logs
-from gary.cli.deploy_wait import wait_until_converged
+from gary.cli.containers import failed_container_logs
+from gary.cli.deploy.deploy_wait import wait_until_converged
 from gary.cli.exit_codes import NotConverged
-from gary.core.failure_logs import SLOTS_MAX
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import Operation
+from gary.core.access.trust.keys import KeyPair
+from gary.core.containers.failure_logs import SLOTS_MAX
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.runtime.base import Health, LogChunk
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, Healthcheck, Order, RestartCondition, RestartPolicy, Spec, Update

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from gary.api.metrics import Metrics
-from gary.cli.deploy_wait import DeployWatch, Progress
-from gary.cli.output.nodes import nodes_table
-from gary.cli.output.problems import degraded_lines, other_lines
-from gary.cli.output.status import status_page
+from gary.cli.deploy.deploy_wait import DeployWatch, Progress
+from gary.cli.nodes.nodes_output import nodes_table
+from gary.cli.status.problems_output import degraded_lines, other_lines
+from gary.cli.status.status_output import status_page
 from gary.cli.terminal import show
 from gary.compose import load
 from gary.core.agent import Agent
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.problem_json import PROBLEMS_MAX, problem_gauges
-from gary.operations import OPERATIONS
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import Partition, Spec
 from simulations.checkers.problems import Problems
@@ -317,7 +317,7 @@ def test_a_code_of_a_later_version_is_as_serious_as_the_list_that_has_it() -> No
 @pytest.mark.parametrize(
     ("target", "fault", "expected"),
     [
-        ("gary.core.deployments.health.problems._of_replica", lambda *_: (), "although web/2 does not run"),
+        ("gary.core.deployments.status.problems._of_replica", lambda *_: (), "although web/2 does not run"),
         ("gary.core.commands.problem_json.PROBLEMS_MAX", 0, "calls shop degraded, but names no problem"),
     ],
 )

@@ -10,7 +10,7 @@ import pytest
 from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.losses import loss_page
 from gary.cli.dashboard.overview import overview_page
-from gary.cli.protection import removal_warnings
+from gary.cli.status.protection import removal_warnings
 from gary.spec import Partition
 from simulations.cluster import Cluster
 from tests.simulations.replicated import Replicated, database

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.prometheus_targets import target_groups
+from gary.cli.networks.prometheus_targets import target_groups
 from gary.core.io.effects import StopContainer
 from gary.core.io.io_requests import RequestIo, ServeSockets
-from gary.errors import CommandError
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
 from gary.spec.domains import domain_labels
 from simulations.checkers.base import Checker

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.errors import ErrorCode
+from gary.model.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec
 from simulations.cluster import Cluster

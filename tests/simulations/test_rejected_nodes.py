@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.errors import error_in
+from gary.model.errors import error_in
 from gary.spec import Partition, RestartCondition, RestartPolicy, Service
 from gary.storage.memory import MemoryStorage
 from simulations.cluster import Cluster

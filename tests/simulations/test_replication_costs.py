@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from gary.cli.client import Client
-from gary.cli.first_copies import copy_warnings
-from gary.data.snapshots import DiskActivity
+from gary.cli.connection.client import Client
+from gary.cli.replication.first_copies import copy_warnings
 from gary.spec import Partition
 from gary.spec.replication import Replicate
+from gary.volumes.replication.snapshots import DiskActivity
 from simulations.content.images import ContentFailed
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, Replicated, database

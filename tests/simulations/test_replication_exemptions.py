@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.cluster import Cluster as ClusterState
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.io.effects import Effect
 from gary.core.io.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
-from gary.core.stored.stored_records import put_notices
+from gary.core.nodes.cluster import Cluster as ClusterState
+from gary.core.storage.stored_records import put_notices
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
 from gary.storage.base import PutRecord, Table

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.deploy import deploy_replication
-from gary.core.failover.protocol import Voter, force, learn
-from gary.core.failover.records import Kind, Report, encode_report
+from gary.core.commands.deploy import replication_check
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.messaging.messages import GroupReport
+from gary.core.replication.failover.protocol import Voter, force, learn
+from gary.core.replication.failover.records import Kind, Report, encode_report
 from gary.spec import Partition, to_json
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
 from tests.simulations.support import app, first_of
@@ -55,7 +55,7 @@ def test_a_scaled_down_replica_does_not_export_its_data_over_that_of_another():
 
 def test_an_export_that_races_a_failover_stops_the_second_replica_and_can_be_undone(monkeypatch):
     world, home, _ = two_replicas_on_one_host()
-    monkeypatch.setattr(deploy_replication, "check_separate_homes", lambda state, spec: None)
+    monkeypatch.setattr(replication_check, "check_separate_homes", lambda state, spec: None)
     world.deploy(replicas(2, Partition.HOLD, None))
     world.cluster.run(30.0)
     assert slots_on(world, home) == ["web/1"]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gary.core.client.local_artifacts import LocalArtifacts, content_out
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Origin, Pin, Spec, to_json
 from gary.transfer.base import Blob, RegistryCredentials

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
-from gary.errors import CommandError
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, FailureAction, Spec, Update, to_json
 from gary.spec.external import external_files

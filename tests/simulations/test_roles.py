@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.keys import KeyPair
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.deployments.documents.membership_proofs import is_proven, proof
-from gary.core.trust.keys import KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import OPERATIONS, Caller
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS, Caller
 from gary.spec import Backup, Hook, Mount, MountType, Restore, RuntimeName, shared_network, to_json
 from gary.spec.repositories import secret_file
 from simulations.content.placeholders import external

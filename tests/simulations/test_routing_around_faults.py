@@ -9,7 +9,7 @@ import pytest
 from gary.core.agent import Agent
 from gary.core.deployments.networks.host_networks import private_networks
 from gary.core.deployments.networks.proxy_listing import ProxyNetwork, listing_of
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.spec import Network, Service, Spec
 from tests.simulations.support import cluster_of
 

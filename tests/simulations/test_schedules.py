@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.deployments.jobs.run_records import RUNS_KEPT
 from gary.core.io.effects import Effect
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import (

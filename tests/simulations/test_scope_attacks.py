@@ -15,9 +15,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from gary import operations as ops
+from gary.core.access.trust.envelope import AnswerSealer, BadEnvelope, open_command
 from gary.core.client.operator import AskAgent, Operator
-from gary.core.commands.signed_commands import SignedCommands
+from gary.core.commands.access.signed_commands import SignedCommands
 from gary.core.deployments.documents.document import Document
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.io.effects import Effect
@@ -41,14 +41,14 @@ from gary.core.messaging.messages import (
     Sync,
     encode,
 )
-from gary.core.node_profile import encode_profile
-from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_command
-from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation
+from gary.core.nodes.node_profile import encode_profile
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Generation
+from gary.protocol import operations as ops
 from gary.spec import Service, Spec, to_json
 from gossip import Advertisement, Lane, Peer
-from gossip.messages import Payload, frame, frame_head
-from gossip.messages import encode as encode_message
+from gossip.membership.messages import Payload, frame, frame_head
+from gossip.membership.messages import encode as encode_message
 from simulations.checkers.frames import messages as messages_in
 from simulations.cluster import Cluster
 from simulations.content.placeholders import FORMS

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.data_choice import host_report
-from gary.core.commands.data_choice.reports import Similar
+from gary.core.commands.deploy.data_choice import host_report
+from gary.core.commands.deploy.data_choice.reports import Similar
 from gary.spec import Spec, to_json
 from tests.simulations.support import Safely, asked, cluster_of
 from tests.simulations.test_from_compose import DB

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
-from gary import operations as ops
-from gary.cli.agent_choice import AgentChoice
 from gary.cli.app import app as cli
+from gary.cli.connection.agent_choice import AgentChoice
+from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.client.operator import Operator
-from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
-from gary.errors import CommandError, ErrorCode
-from gary.operations import Operation
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.spec import Constraint, Network, Spec, to_json
 from gary.spec.external import secret
 from simulations.host import Host

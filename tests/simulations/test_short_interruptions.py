@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.protocol import RENEW_S
+from gary.core.replication.failover.protocol import RENEW_S
 from tests.simulations.test_broken_homes import group
 from tests.simulations.test_fenced_services import World
 

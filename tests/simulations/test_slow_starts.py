@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.cli.deploy_wait import DeployWatch, Progress
+from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.runtime.base import Container, ContainerState, Health
 from gary.runtime.memory import Behaviour
 from gary.spec import (

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.cli.output.deploy_plan import host_loss_lines
-from gary.core.client.what_if import predict
+from gary.cli.deploy.plan_output import host_loss_lines
+from gary.core.client.what_if.prediction import predict
 from gary.core.host.host_policy import VOTE_ONLY
 from gary.runtime.memory import Behaviour
 from gary.spec import Mode, Partition, Service

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover.protocol import RENEW_S
+from gary.core.replication.failover.protocol import RENEW_S
 from gary.core.replication.home import snapshot_schedule
 from gary.core.replication.home.snapshot_schedule import (
     AGE_S,

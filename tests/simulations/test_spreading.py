@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.cli.output.problems import replica_warnings
+from gary.cli.status.problems_output import replica_warnings
 from gary.core.commands.doctor.conditions import application_findings
 from simulations.cluster import Cluster
 from simulations.network import Link

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import StorageFailed
+from gary.model.errors import StorageFailed
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, Tap, app, cluster_of, is_whole, per_host, runs, settled

@@ -6,10 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core import advertising
-from gary.core.messaging.messages import Entrusted, LedgerStatements
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.ledger_entries import (
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.ledger_entries import (
     Expulsion,
     OperatorAdmission,
     Revocation,
@@ -20,6 +18,8 @@ from gary.core.trust.ledger_entries import (
     retirement,
     sign,
 )
+from gary.core.messaging.messages import Entrusted, LedgerStatements
+from gary.core.nodes import advertising
 from gossip import Lane
 from simulations.cluster import Cluster
 from tests.simulations.support import cluster_of, replace_with_release

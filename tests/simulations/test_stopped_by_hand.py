@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gary.cli.output.replica_table import problem_lines
+from gary.cli.status.replica_table import problem_lines
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health
 from gary.runtime.memory import Behaviour

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary.core.commands.volumes import slots_needing
-from gary.core.deployments.data.anonymous_volumes import SETTLE_S
+from gary.core.commands.volumes.volumes import slots_needing
+from gary.core.deployments.volumes.anonymous_volumes import SETTLE_S
 from gary.runtime.base import Volume
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from simulations.host import Host

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, QueryRegistry
+from gary.core.images.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, QueryRegistry
 from gary.core.io.io_requests import IoFailure
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin
 from gary.transfer.base import Blob, Image, Source

@@ -5,8 +5,8 @@ import pytest
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.scheduling.volunteer_search import FAILED_S
-from gary.runtime import docker_connection
 from gary.runtime.base import ContainerState, Health
+from gary.runtime.docker import connection
 from gary.runtime.memory import Behaviour
 from gary.spec import Healthcheck, Mode, Port, RestartCondition, RestartPolicy
 from simulations import driver
@@ -163,7 +163,7 @@ def test_a_short_engine_outage_restarts_no_container(seed: int) -> None:
 
 
 def test_the_simulated_engine_client_has_the_same_timeouts_as_the_real_one() -> None:
-    assert (driver.LOOK_S_MAX, driver.OPERATE_S_MAX) == (docker_connection.REQUEST_S_MAX, docker_connection.START_S_MAX)
+    assert (driver.LOOK_S_MAX, driver.OPERATE_S_MAX) == (connection.REQUEST_S_MAX, connection.START_S_MAX)
 
 
 @seeds

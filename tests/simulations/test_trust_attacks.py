@@ -13,6 +13,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from gary.core.access.trust.join_request import Approval, JoinRequest, Rejection, create_join_request
+from gary.core.access.trust.join_request import encode as encode_entry
+from gary.core.access.trust.keys import KeyPair, node_id_of
+from gary.core.access.trust.ledger_entries import Expulsion, OperatorAdmission, Root, Rotation, sign
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect, Persist, Reply
 from gary.core.io.io_requests import RequestIo
@@ -25,16 +29,12 @@ from gary.core.messaging.messages import (
     Message,
     encode,
 )
-from gary.core.node_profile import encode_profile
-from gary.core.trust.join_request import Approval, JoinRequest, Rejection, create_join_request
-from gary.core.trust.join_request import encode as encode_entry
-from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Root, Rotation, sign
+from gary.core.nodes.node_profile import encode_profile
 from gossip import Advertisement, Lane, Send, Status
-from gossip.directory import Publication
-from gossip.member import Claim, Incarnation, Member
-from gossip.messages import Payload, Records, frame, frame_head
-from gossip.messages import encode as encode_message
+from gossip.membership.directory import Publication
+from gossip.membership.member import Claim, Incarnation, Member
+from gossip.membership.messages import Payload, Records, frame, frame_head
+from gossip.membership.messages import encode as encode_message
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, settled

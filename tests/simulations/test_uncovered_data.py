@@ -7,10 +7,10 @@ from contextlib import nullcontext
 import pytest
 
 from gary.compose import load
-from gary.core.commands.uncovered_data import check_replicated_data, uncovered_data_warnings
+from gary.core.commands.images.uncovered_data import check_replicated_data, uncovered_data_warnings
 from gary.core.deployments.containers.outside_writes import INTERVAL_S
 from gary.core.deployments.documents.state import State
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from tests.simulations.test_data_coverage import DeclaredImage, Shop
 
 REPLICATE = "x-gary: {replicate: {every: 1h}}"

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.core.io.effects import Effect, StartContainer
 from gary.runtime.base import ContainerState, Health, StartRequest
 from gary.runtime.memory import Behaviour

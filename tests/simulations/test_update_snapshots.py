@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from gary.cli.client import Client
-from gary.cli.deploy_wait import wait_until_converged
+from gary.cli.connection.client import Client
+from gary.cli.deploy.deploy_wait import wait_until_converged
 from gary.cli.exit_codes import NotConverged
 from gary.core.replication.home import versions
 from gary.core.replication.home.versions import UPDATES_MAX
-from gary.data.snapshots import StoreContents
-from gary.host_faults import Overload
+from gary.model.host_faults import Overload
 from gary.spec import Condition, Dependency, FailureAction, Partition, RestartCondition, RestartPolicy, Spec, Update
+from gary.volumes.replication.snapshots import StoreContents
 from simulations.content import snapshot_stores
 from simulations.content.host_data import Run
 from simulations.content.images import ContentFailed

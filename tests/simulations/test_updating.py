@@ -7,7 +7,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect
-from gary.operations import OPERATIONS
+from gary.protocol.operations import OPERATIONS
 from gary.runtime.memory import DEFAULT_CAPACITY, Behaviour
 from gary.spec import Constraint, Healthcheck, Mode, Port, Resources, RuntimeName, to_json
 from simulations.cluster import Cluster

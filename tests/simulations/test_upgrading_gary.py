@@ -6,12 +6,13 @@ from typing import Any
 
 import pytest
 
-from gary import __version__, formats
+from gary import __version__
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect
 from gary.core.messaging.messages import Invitation
-from gary.errors import ErrorCode
-from gary.identity import Generation
+from gary.model import formats
+from gary.model.errors import ErrorCode
+from gary.model.identity import Generation
 from gossip import Status
 from simulations.cluster import Cluster
 from simulations.host import Host

@@ -6,7 +6,7 @@ import pytest
 
 from gary.core.deployments.scheduling import assignment
 from gary.core.deployments.scheduling.handover import Handover
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 from gary.spec import Mount, MountType, Partition, Spec
 from gary.spec.caches import as_cache
 from simulations.checkers.vacancy import UNWRITABLE_S, Takeovers

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.deployments.data import data_gate
-from gary.core.known_directories import Change
+from gary.core.deployments.volumes import data_gate
+from gary.core.volumes.known_directories import Change
 from tests.simulations.marked_cluster import Simulated
 from tests.volume_files import File
 from tests.volume_habits import UserSequence

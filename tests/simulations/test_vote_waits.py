@@ -7,9 +7,9 @@ import inspect
 
 import pytest
 
-from gary.core.failover import vote_wait
-from gary.core.failover.records import Kind
 from gary.core.replication import participant
+from gary.core.replication.failover import vote_wait
+from gary.core.replication.failover.records import Kind
 from gary.core.replication.group import Group
 from gary.spec import Partition
 from tests.simulations.replicated import database

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.failover.protocol import LEASE_S, RENEW_S, WAIT_S
+from gary.core.replication.failover.protocol import LEASE_S, RENEW_S, WAIT_S
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data

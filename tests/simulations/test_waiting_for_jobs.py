@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 import typer
 
-from gary import operations as ops
-from gary.cli.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
 from gary.cli.exit_codes import reports_errors
-from gary.cli.output.replica_table import problem_lines, slot_line
+from gary.cli.status.replica_table import problem_lines, slot_line
 from gary.compose import load
-from gary.operations import Operation
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster
 from tests.simulations.support import cluster_of

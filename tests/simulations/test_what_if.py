@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary import operations as ops
 from gary.cli.dashboard.spans import spans_by_slot
-from gary.cli.output.deploy_plan import host_loss_lines, warning_lines
-from gary.cli.output.what_if import loss_page, losses_table
-from gary.cli.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
+from gary.cli.deploy.plan_output import host_loss_lines, warning_lines
 from gary.cli.setup.uninstalling import protection_warnings
-from gary.cli.what_if import cluster_facts
-from gary.errors import CommandError
+from gary.cli.status.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
+from gary.cli.status.what_if_facts import cluster_facts
+from gary.cli.status.what_if_output import loss_page, losses_table
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec, to_json
 from simulations.cluster import Cluster
 from tests.simulations.replicated import VOLUME, Replicated, database

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from gary.core.access.trust.ca_rotation import URGENT_OVERLAP_S
 from gary.core.agent import OBSERVE_S
-from gary.core.trust.ca_rotation import URGENT_OVERLAP_S
 from tests.simulations.support import cluster_of
 from tests.simulations.test_roles import Scene
 from tests.simulations.test_trust import is_certified, refusal, root_of, started

@@ -6,23 +6,23 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gary import operations as ops
-from gary.cli.client import Answer, Client
+from gary.cli.backups.backup_output import age, status_lines
+from gary.cli.connection.client import Answer, Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.dashboard.timeline import timeline
-from gary.cli.output.addresses import port_list
-from gary.cli.output.backups import age, status_lines
+from gary.cli.drills.drill_output import drill_lines
+from gary.cli.networks.addresses_output import port_list
 from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
-from gary.cli.output.drills import drill_lines
-from gary.cli.output.events import event_line
-from gary.cli.output.problems import causes_with_fixes, other_titles
-from gary.cli.output.replica_table import displayed_slots, problem_lines
-from gary.cli.output.replication import promotion_advice
-from gary.cli.protection import loss_lines
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.cli.replication.replication_output import promotion_advice
+from gary.cli.status.events_output import event_line
+from gary.cli.status.problems_output import causes_with_fixes, other_titles
+from gary.cli.status.protection import loss_lines
+from gary.cli.status.replica_table import displayed_slots, problem_lines
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 REPLICAS_MAX: Final = 100
 LOG_LINES_MAX: Final = 200

@@ -8,10 +8,10 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from gary import operations as ops
-from gary.cli.client import Answer, Client
+from gary.cli.connection.client import Answer, Client
 from gary.cli.exit_codes import AgentUnreachable
-from gary.errors import CommandError, ErrorCode, GaryError
+from gary.model.errors import CommandError, ErrorCode, GaryError
+from gary.protocol import operations as ops
 
 RESPONSE_TIMEOUT_S: Final = 4.0
 PAUSE_S: Final = 0.5

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from gary.cli.client import Answer, Client
+from gary.cli.connection.client import Answer, Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
-from gary.cli.what_if import (
+from gary.cli.status.what_if_facts import (
     HEADINGS,
     address_line,
     address_risks,
@@ -15,9 +15,9 @@ from gary.cli.what_if import (
     memory_notes,
     protection_lines,
 )
-from gary.core.client.what_if import Outcome
+from gary.core.client.what_if.prediction import Outcome
 from gary.core.commands.node_names import listed
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 
 
 def _each_loss(agent: Client) -> tuple[list[Answer], list[str]]:

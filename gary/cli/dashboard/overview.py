@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from gary import operations as ops
 from gary.cli.application_names import is_application
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import rows_of
-from gary.cli.output.problems import first_causes, lost_hosts, other_lines
-from gary.cli.output.ps import backup_age, client_addresses
 from gary.cli.output.sizes import format_size
-from gary.cli.protection import worst_outcomes
-from gary.cli.what_if import unlisted_lines
+from gary.cli.status.problems_output import first_causes, lost_hosts, other_lines
+from gary.cli.status.protection import worst_outcomes
+from gary.cli.status.ps_output import backup_age, client_addresses
+from gary.cli.status.what_if_facts import unlisted_lines
 from gary.core.commands.node_names import counted, listed
-from gary.shell_commands import shell_command
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 _COLUMNS = ("Application", "State", "Healthy", "Address", "If a host dies", "Last backup", "Attention", "Stored on")
 _LIVE = ("alive", "suspect")

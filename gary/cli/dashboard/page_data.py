@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Any, TypeVar
 
-from gary.cli.client import Answer, Client
+from gary.cli.connection.client import Answer, Client
 from gary.cli.dashboard.elements import Element, note
 from gary.cli.dashboard.feeds import Agents, Feeds, Reading
-from gary.operations import Operation
+from gary.protocol.operations import Operation
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from gary.cli.dashboard.losses import loss_page, losses_page
 from gary.cli.dashboard.overview import overview_page
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import local_time
-from gary.cli.slot_labels import SlotLabels
-from gary.printable import printable
+from gary.cli.output.slot_labels import SlotLabels
+from gary.text.printable import printable
 
 
 def render(path: list[str], agents: Agents, feeds: Feeds, suggested: Callable[[str], str]) -> dict[str, object]:

@@ -18,7 +18,7 @@ from urllib.parse import unquote
 from gary.cli.dashboard.feeds import Agents, Feeds
 from gary.cli.dashboard.pages import render
 from gary.cli.terminal import with_global_options
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 
 _FILES: Final = {
     "": ("index.html", "text/html"),

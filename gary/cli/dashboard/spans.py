@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from gary.identity import Slot
+from gary.model.identity import Slot
 
 Json = Mapping[str, Any]
 SAME_LOSS_S: Final = 15.0

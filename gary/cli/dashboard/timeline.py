@@ -9,7 +9,7 @@ from typing import Final
 from gary.cli.dashboard.elements import Node, kind_of, lines, note, tag
 from gary.cli.dashboard.spans import Span
 from gary.cli.output.cells import local_time
-from gary.identity import Slot, slot_order
+from gary.model.identity import Slot, slot_order
 
 SLOTS_MAX: Final = 40
 CHANGES_MAX: Final = 12

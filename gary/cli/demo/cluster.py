@@ -14,12 +14,12 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.access.key_file import FILE_NAME
+from gary.cli.connection.client import Client
 from gary.cli.demo.engines import Engine
 from gary.cli.exit_codes import AgentUnreachable, LongError
-from gary.cli.key_file import FILE_NAME
-from gary.python_subprocess import module_command
+from gary.protocol import operations as ops
+from gary.system.python_subprocess import module_command
 
 START_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 10.0

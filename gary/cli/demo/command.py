@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from gary import operations as ops
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput
 from gary.cli.options import AsJson
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout
-from gary.errors import CommandError
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
     from gary.cli.demo.cluster import DemoAgent, DemoCluster
@@ -124,7 +124,7 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
     from gary.compose import load
     from gary.spec import to_json
 
-    with as_file(files("gary") / "samples" / engine.sample) as sample:
+    with as_file(files(__package__) / "samples" / engine.sample) as sample:
         spec = load(sample, {})
     wanted = sum(service.replicas for service in spec.services)
     deploy_node = cluster.agents[0]
@@ -162,7 +162,7 @@ def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
 
 def _lose_a_node_on_request(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     """Serve the dashboard through the node that is about to die, so that it has to switch to the next one."""
-    from gary.cli.client import Client
+    from gary.cli.connection.client import Client
     from gary.cli.dashboard.feeds import RESPONSE_TIMEOUT_S, Agents
     from gary.cli.dashboard.server import serving
 
@@ -198,7 +198,7 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
     Raises ``DemoFailed`` with the unhealthy replicas after a timeout.
     """
     from gary.cli.demo.cluster import DemoFailed
-    from gary.cli.output.replica_table import problem_lines
+    from gary.cli.status.replica_table import problem_lines
 
     status: Answer | None = None
     while time.monotonic() - started < STAGE_TIMEOUT_S:

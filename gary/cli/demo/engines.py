@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Protocol
 from urllib.parse import quote
 
-from gary.engine.client import REQUEST_S_MAX, EngineApi, EngineError
-from gary.errors import GaryError
+from gary.docker_client.client import REQUEST_S_MAX, EngineApi, EngineError
+from gary.model.errors import GaryError
 
 IMAGE = "busybox"
 """The image that ``samples/demo.yaml`` uses."""
@@ -23,7 +23,7 @@ PULL_TIMEOUT_S = 90.0
 class Engine(Protocol):
     """A container engine that the demo can run on.
 
-    ``runtime`` is the value of the agent's ``--runtime`` flag. ``sample`` is the Compose file in ``gary/samples`` to
+    ``runtime`` is the value of the agent's ``--runtime`` flag. ``sample`` is the Compose file in ``gary/cli/demo/samples`` to
     deploy.
     """
 
@@ -77,7 +77,7 @@ class DockerEngine:
             self._request("DELETE", f"/images/{IMAGE}")
 
     def _containers(self, node: str) -> list[str]:
-        from gary.runtime.docker_api import summary_of
+        from gary.runtime.docker.api import summary_of
 
         filters = quote(json.dumps({"label": [f"gary.node={node}"]}))
         body = self._request("GET", f"/containers/json?all=1&filters={filters}")

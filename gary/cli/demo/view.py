@@ -11,8 +11,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gary.cli.client import Answer
-from gary.cli.output.replica_table import slot_line
+from gary.cli.connection.client import Answer
+from gary.cli.status.replica_table import slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 
 _UP_STATES = ("alive", "suspect", "not used")

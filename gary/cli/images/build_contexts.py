@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
-from gary.cli.mounts.secret_values import value
 from gary.cli.output.sizes import format_size
+from gary.cli.uploads.secret_values import value
 from gary.compose import Build, values
 from gary.compose.errors import InvalidValue, Problems
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.images.build_plans import build_error
 from gary.compose import Build
 from gary.core.deployments.scheduling.placement import unmet_constraint

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from gary.cli.failed_container_logs import plain
+from gary.cli.containers.failed_container_logs import plain
 from gary.cli.images.build_contexts import dockerfile
 from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
@@ -23,7 +23,7 @@ from gary.cli.terminal import print_stderr, progress_message, stderr_is_terminal
 from gary.compose import Build
 from gary.compose.builds import SERVICE_CONTEXT_PREFIX
 from gary.core.host.capabilities import Capabilities
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
 _BUILDX_ONLY_KEYS: Final = frozenset(

@@ -16,11 +16,11 @@ from functools import cached_property
 from typing import IO, TYPE_CHECKING, Any, Final
 
 from gary.cli.terminal import print_stderr
-from gary.engine import api_versions
-from gary.errors import CommandError, ErrorCode
+from gary.docker_client import api_versions
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
-from gary.transfer.archives import ArchiveError, ArchiveSummary, summarize_archive
-from gary.transfer.image_identity import exact_name, id_in, pin_of
+from gary.transfer.images.archives import ArchiveError, ArchiveSummary, summarize_archive
+from gary.transfer.images.image_identity import exact_name, id_in, pin_of
 
 if TYPE_CHECKING:
     from gary.runtime.other_containers import OtherContainer
@@ -121,8 +121,8 @@ class Docker:
 
         Return None if that does not work, or if the engine is Podman, whose command may use another store than its API.
         """
-        from gary.engine.client import ConnectedEngine, EngineError
-        from gary.engine.dialing import through_docker
+        from gary.docker_client.client import ConnectedEngine, EngineError
+        from gary.docker_client.dialing import through_docker
 
         try:
             with self._connection or through_docker(stderr=subprocess.DEVNULL) as connection:
@@ -168,7 +168,7 @@ class Docker:
 
     def _summarize(self, inspected: Mapping[str, Any]) -> ArchiveSummary:
         """Find the config digests of an image in the containerd store, which ``docker inspect`` does not report."""
-        from gary.transfer.engine_files import EngineFiles
+        from gary.transfer.images.engine_files import EngineFiles
 
         if summary := EngineFiles(self._info).summarize(inspected):
             return summary

@@ -43,7 +43,7 @@ def connect_early(stack: ExitStack) -> socket.socket | None:
             connection.setblocking(False)  # A hung engine's queue of connections may be full.
             connection.connect(url.removeprefix("unix://"))
             return connection
-        from gary.engine.dialing import through_docker  # Imported late, because it loads ``ssl``.
+        from gary.docker_client.dialing import through_docker  # Imported late, because it loads ``ssl``.
 
         return stack.enter_context(through_docker(stderr=subprocess.DEVNULL))
     except OSError:

@@ -8,18 +8,18 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary import operations as ops
-from gary.cli.client import Client, brief_status
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.images import build_plans
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import read_credentials
 from gary.cli.images.shared_engine import images_from_agent
 from gary.cli.images.upload import send
-from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.terminal import print_stderr, progress_message
+from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.compose import Application, Build
 from gary.core.client.local_artifacts import KeptImages, LocalArtifacts
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.spec import Origin, Pin, RuntimeName, Spec
 from gary.transfer.base import Blob
 

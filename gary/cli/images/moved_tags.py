@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import ask_yes_or_no, is_interactive, print_stderr
 from gary.compose import Application
 from gary.core.client.local_artifacts import LocalArtifacts, RunningImage, TagsMoved
-from gary.errors import CommandError, ErrorCode
-from gary.identity import normalized_name
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import normalized_name
 from gary.spec import PullPolicy, Spec
+from gary.text.shell_commands import shell_command
 
 
 def images_to_keep(spec: Spec, services: Iterable[str]) -> dict[str, RunningImage | None]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from gary.cli.images.early_connection import docker_config_file
 from gary.cli.terminal import print_stderr
-from gary.text_files import read_text
+from gary.text.text_files import read_text
 from gary.transfer.base import RegistryCredentials
 
 HELPER_TIMEOUT_S: Final = 60.0

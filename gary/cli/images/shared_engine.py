@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.images.early_connection import local_engine_url
 from gary.core.client.local_artifacts import inspected_in
-from gary.engine import socket_identity
-from gary.errors import CommandError
+from gary.docker_client import socket_identity
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.spec import Pin, SpecError
 
 

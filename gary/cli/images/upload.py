@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import IO, Final
 
 from gary.cli.images.docker import Docker
-from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.cli.uploads.payload_spool import PayloadSpool
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 from gary.transfer.base import Content, Image, Ticket
-from gary.transfer.image_identity import variant_of
+from gary.transfer.images.image_identity import variant_of
 
 LINE_INTERVAL_S: Final = 5.0
 """The interval between progress lines when stderr is not a terminal."""
@@ -27,8 +27,8 @@ def send(
 ) -> None:
     """Upload an image or a file to ``node``, and return when it has arrived completely. Raises ``CommandError``."""
     from gary.transfer.errors import TransferFailed
+    from gary.transfer.images.upload import upload
     from gary.transfer.tunnel import open_tunnel
-    from gary.transfer.upload import upload
 
     opened: contextlib.AbstractContextManager[IO[bytes]]
     if isinstance(content, Image):

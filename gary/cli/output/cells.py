@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
 
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.terminal import displayed
-from gary.identity import index_of, is_node_id, slot_order
-from gary.printable import printable
-from gary.reasons import describe
+from gary.model.identity import index_of, is_node_id, slot_order
+from gary.model.reasons import describe
+from gary.text.printable import printable
 
 _ID_SHOWN = 12
 

@@ -9,10 +9,10 @@ from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.terminal import print_json, show, stdout_console
-from gary.errors import CommandError, ErrorCode, error_in
+from gary.model.errors import CommandError, ErrorCode, error_in
 
 Page = Callable[[Answer, int | None], RenderableType]
 """Builds the page for a response and the terminal's height, which is None for a file or a pipe."""

@@ -10,9 +10,9 @@ from rich.console import Console, ConsoleOptions
 from rich.segment import Segment
 from rich.text import Text
 
-from gary.cli.client import Answer
+from gary.cli.connection.client import Answer
 from gary.cli.output.cells import cell
-from gary.cli.wrapping import wrapped
+from gary.cli.output.wrapping import wrapped
 
 GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
 _STYLES = {

@@ -10,7 +10,7 @@ from rich.console import Console, ConsoleOptions, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from gary.cli.escaping_console import escaped
+from gary.cli.output.escaping_console import escaped
 from gary.cli.terminal import displayed
 
 GAP = 3

@@ -29,7 +29,7 @@ def connect(url: str) -> Iterator[socket.socket]:
             connection.connect(url.removeprefix("unix://"))
             yield connection
     else:
-        from gary.engine.dialing import dial
+        from gary.docker_client.dialing import dial
 
         with dial(url) as connection:
             yield connection

@@ -10,10 +10,10 @@ from typing import Any, Final, NamedTuple
 from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
 from gary.core.host.host_policy import Policy
-from gary.errors import CommandError, ErrorCode
-from gary.host_and_port import split_address
-from gary.text_files import TextFileError
-from gary.toml_files import parse_toml
+from gary.model.errors import CommandError, ErrorCode
+from gary.text.host_and_port import split_address
+from gary.text.text_files import TextFileError
+from gary.text.toml_files import parse_toml
 
 _GONE: Final = ("left", "expelled")
 _DOCKER_HOST: Final = "unix:///run/docker.sock"

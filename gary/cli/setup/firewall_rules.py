@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 
 from gary.cli.setup.facts import Port
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 
 
 def firewall_rules(firewall: Mapping[str, str], peers: Sequence[str], ports: Sequence[Port]) -> Iterator[str]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
 
 from gary.cli.setup.session import Host, on_each
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 
 POLL_INTERVAL_S: Final = 1.0
 SETTLE_S: Final = 45.0

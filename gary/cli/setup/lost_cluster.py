@@ -8,8 +8,8 @@ from gary.cli.setup.facts import HostFacts
 from gary.cli.setup.plan import survivors
 from gary.cli.setup.session import Session
 from gary.cli.terminal import ask_yes_or_no
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.text.shell_commands import shell_command
 
 
 def replaces_cluster(session: Session, hosts: Sequence[HostFacts], *, is_wanted: bool) -> bool:

@@ -11,7 +11,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Final
 
 from gary.cli.setup.facts import HostFacts
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 
 ELSEWHERE: Final = ("192.0.2.1", "2001:db8::1")
 """Addresses that are reserved for documentation, and so take the default routes."""

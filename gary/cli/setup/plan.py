@@ -12,8 +12,8 @@ from gary import __version__
 from gary.cli.setup.facts import HostFacts
 from gary.core.commands.node_names import listed
 from gary.core.host.host_policy import Policy
-from gary.errors import CommandError, ErrorCode
-from gary.versions import OLDEST_PEER, UPGRADE_GUIDE, is_too_old, version_numbers
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.versions import OLDEST_PEER, UPGRADE_GUIDE, is_too_old, version_numbers
 
 _OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}
 _BY_HAND: Final = "see docs/operating/installing.md"

@@ -17,7 +17,7 @@ from gary.cli.setup.facts import Port, split_facts
 from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import VPN_HINT, is_ip
 from gary.cli.setup.session import Host
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 
 
 @dataclass(frozen=True, slots=True)

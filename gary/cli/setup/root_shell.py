@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from importlib.resources import files
 from typing import Any, Final
 
+from gary.cli.connection.ssh.addresses import SshAddress
+from gary.cli.connection.ssh.client import LAST_TIMEOUT_S
+from gary.cli.connection.ssh.tunnel import Tunnel
 from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.remote.addresses import SshAddress
-from gary.cli.remote.client import LAST_TIMEOUT_S
-from gary.cli.remote.tunnel import Tunnel
 from gary.cli.terminal import ask_password, is_interactive
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.text.shell_commands import shell_command
 
 PASSWORD_ATTEMPTS: Final = 3
 _SSH_FAILED: Final = 255

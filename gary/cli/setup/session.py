@@ -10,13 +10,13 @@ from contextvars import copy_context
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from gary.cli.agent_choice import AgentChoice
-from gary.cli.contexts import DEFAULT_NAME, checked_name, load_contexts, save_contexts
+from gary.cli.connection.agent_choice import AgentChoice
+from gary.cli.connection.contexts import DEFAULT_NAME, checked_name, load_contexts, save_contexts
+from gary.cli.connection.ssh.addresses import SshAddress, parse_destinations
+from gary.cli.connection.ssh.client import LAST_TIMEOUT_S, TIMEOUT_S
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.output.cells import cell
 from gary.cli.output.tables import TextTable
-from gary.cli.remote.addresses import SshAddress, parse_destinations
-from gary.cli.remote.client import LAST_TIMEOUT_S, TIMEOUT_S
 from gary.cli.setup.facts import HostFacts, parse_facts
 from gary.cli.setup.root_shell import RootShell
 from gary.cli.terminal import (
@@ -29,7 +29,7 @@ from gary.cli.terminal import (
     show,
 )
 from gary.config import CONTEXT_VARIABLE
-from gary.errors import CommandError, ErrorCode, GaryError
+from gary.model.errors import CommandError, ErrorCode, GaryError
 
 T = TypeVar("T")
 

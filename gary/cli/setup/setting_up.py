@@ -11,12 +11,11 @@ from typing import Any, Final
 import typer
 
 from gary import __version__
-from gary import operations as ops
-from gary.cli.agent_choice import options_for_context
+from gary.cli.access.key_file import default_key_file, load_key
+from gary.cli.connection.agent_choice import options_for_context
+from gary.cli.connection.ssh.addresses import SshAddress, parse_destinations
+from gary.cli.connection.ssh.client import RemoteClient
 from gary.cli.exit_codes import FAILED, BadInput, LongError
-from gary.cli.key_file import default_key_file, load_key
-from gary.cli.remote.addresses import SshAddress, parse_destinations
-from gary.cli.remote.client import RemoteClient
 from gary.cli.setup.facts import HostFacts, split_facts
 from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
 from gary.cli.setup.lost_cluster import replacement_notes, replaces_cluster
@@ -33,10 +32,11 @@ from gary.cli.setup.staying_services import staying_notes, staying_services
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.core.commands.node_names import counted
 from gary.core.host.host_policy import Policy
-from gary.errors import CommandError, ErrorCode
-from gary.host_and_port import join_address
-from gary.shell_commands import shell_command
-from gary.versions import is_too_old
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.versions import is_too_old
+from gary.protocol import operations as ops
+from gary.text.host_and_port import join_address
+from gary.text.shell_commands import shell_command
 
 _UPLOAD: Final = "/var/cache/gary-setup/upload"
 

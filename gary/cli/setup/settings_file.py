@@ -7,8 +7,8 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from gary.text_files import TextFileError
-from gary.toml_files import parse_toml
+from gary.text.text_files import TextFileError
+from gary.text.toml_files import parse_toml
 
 Values = Mapping[str, bool | str | Sequence[str]]
 

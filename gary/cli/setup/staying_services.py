@@ -10,11 +10,11 @@ from typing import Any, Final
 
 from gary.cli.setup.host_containers import list_containers
 from gary.cli.setup.session import Host, on_each
-from gary.identity import index_of, service_of
-from gary.runtime.docker_api import LABEL_DEPLOYMENT, LABEL_SLOT
+from gary.model.identity import index_of, service_of
+from gary.model.versions import version_numbers
+from gary.runtime.docker.api import LABEL_DEPLOYMENT, LABEL_SLOT
 from gary.spec import Mount, MountType
 from gary.spec.host_data import is_among_system_files
-from gary.versions import version_numbers
 
 _SINCE: Final = (0, 18)
 

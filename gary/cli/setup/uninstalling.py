@@ -9,11 +9,11 @@ from gary.cli.setup.host_containers import list_containers, stop_containers
 from gary.cli.setup.plan import leavers
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
+from gary.cli.status.what_if_facts import protection_lines
 from gary.cli.terminal import print_json, print_stdout
-from gary.cli.what_if import protection_lines
 from gary.core.commands.node_names import counted
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.text.shell_commands import shell_command
 
 LEAVE_TIMEOUT_S = 3600
 

@@ -17,7 +17,7 @@ from itertools import groupby, pairwise
 
 from gary import spec as specs
 from gary.core.io.backup_requests import Snapshot
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from gary.spec import BackupPart, PartKind, Retention, Spec, SpecError
 from gary.spec.codec import part_from_json, part_to_json
 from gary.spec.hostnames import is_hostname

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.backups.job import Job
-from gary.core.deployments.data.backup_records import RepositoryCheck
+from gary.core.deployments.backups.backup_records import RepositoryCheck
 from gary.core.io.backup_requests import Access, CheckRepository
 
 INTERVAL_S = 20 * 3600

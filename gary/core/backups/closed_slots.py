@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
-from gary.core.deployments.data import restores
-from gary.core.deployments.data.home_nodes import network_owner
+from gary.core.deployments.backups import restores
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.host_networks import addresses_of, attachments
+from gary.core.deployments.volumes.home_nodes import network_owner
 from gary.core.io.backup_requests import ClosedContainer, KeepClientsOut
 from gary.core.tasks import TaskFailed
-from gary.identity import Slot, service_of
+from gary.model.identity import Slot, service_of
 from gary.network.base import gateway_of
 from gary.spec import PartKind
 

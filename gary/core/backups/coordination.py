@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from gary import operations as ops
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.checking import check_repository, damage_message, is_check_due
@@ -16,13 +15,13 @@ from gary.core.backups.creation import create_repository
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
-from gary.core.content.artifacts import artifacts_of, contents_in, key_of
-from gary.core.content.io_requests import Fetch
-from gary.core.content.node_interface import ContentNode
-from gary.core.content.peer_requests import PeerRequests
-from gary.core.deployments.data.backup_history import last_record, repository_hash
-from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
+from gary.core.deployments.backups.backup_history import last_record, repository_hash
+from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
+from gary.core.images.artifacts import artifacts_of, contents_in, key_of
+from gary.core.images.io_requests import Fetch
+from gary.core.images.node_interface import ContentNode
+from gary.core.images.peer_requests import PeerRequests
 from gary.core.io.backup_requests import (
     Access,
     ForgetSnapshots,
@@ -33,14 +32,15 @@ from gary.core.io.backup_requests import (
     Snapshot,
 )
 from gary.core.tasks import Cancelled, Future, TaskFailed
-from gary.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
+from gary.protocol import operations as ops
 from gary.spec import Backup, BackupPart, Origin, PartKind, Spec, SpecError
 from gary.spec.codec import part_from_json
 from gary.spec.readers import list_of
 from gary.spec.repositories import Backend
 from gary.spec.stops import started
 from gary.transfer.base import Content, Image, Source
-from gary.transfer.image_identity import variant_of
+from gary.transfer.images.image_identity import variant_of
 
 DURATION_S_MAX = 24 * 3600.0
 """A dump or a backend that hangs must not prevent all later backups."""

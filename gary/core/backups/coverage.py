@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
-from gary.core.deployments.data.data_places import stopped_slots, stored_data, where
 from gary.core.deployments.documents.state import State
-from gary.identity import NodeId, Slot, index_of, service_of, slot_order
+from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
+from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, where
+from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import BackupMethod, Mode, RuntimeName, sources
 from gary.spec.stops import as_started
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from gary import operations as ops
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.io.backup_requests import Access, ListSnapshots
-from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.core.tasks import TaskFailed
-from gary.identity import NodeId
+from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.model.identity import NodeId
+from gary.protocol import operations as ops
 
 GRANTORS = 3
 """A node forgets the lock when it restarts. One that remembers it is enough."""

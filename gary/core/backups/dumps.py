@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from gary.core.backups.planning import PlannedPart, method_of
-from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
-from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
+from gary.core.deployments.replication.replicated_groups import group_with
+from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
 from gary.core.io.backup_requests import Reading
-from gary.identity import Slot
+from gary.model.identity import Slot
 from gary.spec import BackupPart, MountType, PartKind, Service
 from gary.spec.files import FileKind
 

@@ -8,14 +8,14 @@ from typing import Protocol
 
 from gary.core.backups.node_interface import Json
 from gary.core.backups.planning import repository_of
-from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, EndJob, MeasureJob
-from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.nodes.cluster import Cluster
 from gary.core.tasks import Cancelled, Future, TaskFailed, Tasks
-from gary.errors import CommandError
-from gary.identity import NodeId
-from gary.operations import Operation
+from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.model.errors import CommandError
+from gary.model.identity import NodeId
+from gary.protocol.operations import Operation
 from gary.spec import Backup
 
 ID_SIZE_BYTES = 8

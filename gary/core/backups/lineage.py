@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from gary.core.backups.catalog import CompleteBackup
-from gary.core.deployments.data.lineage_records import Lineage
-from gary.identity import DeploymentId, NodeId
+from gary.core.deployments.backups.lineage_records import Lineage
+from gary.model.identity import DeploymentId, NodeId
 
 PASSED_OVER_MAX = 64
 

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary.core.backups.drill_removal import ends_with_command, remove_drill
+from gary.core.backups.drills.removal import ends_with_command, remove_drill
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
-from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, last_record
-from gary.core.deployments.data.restores import missing_files, record_of
+from gary.core.deployments.backups.backup_history import age_s, backup_of, check_age_s, last_record
+from gary.core.deployments.backups.restores import missing_files, record_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.health.problems import of_backups
+from gary.core.deployments.status.problems import of_backups
 from gary.core.tasks import Future
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
     from gary.core.backups.part_sources import DrillPartSource
@@ -99,7 +99,7 @@ class BackupManager:
 
     def delete_drill_data(self, deployment: DeploymentId) -> bool:
         """Begin or continue to delete the data of a removed drill. Return whether it is gone."""
-        from gary.core.backups.drill_cleanup import delete_drill_data
+        from gary.core.backups.drills.cleanup import delete_drill_data
 
         instance = self._node.deployments[deployment]
         if instance not in self._deletions:
@@ -135,7 +135,7 @@ class BackupManager:
                 self._watch_disk(deployment)
 
     def _watch_disk(self, instance: Deployment) -> None:
-        from gary.core.backups.drill_disk import watch_disk
+        from gary.core.backups.drills.disk_guard import watch_disk
 
         async def watch() -> None:
             await watch_disk(self._node, instance, self.drill_sources.get(instance.id))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from gary.core.content.node_interface import ContentNode
-from gary.core.moves.node_interface import MovingNode
+from gary.core.images.node_interface import ContentNode
 from gary.core.replication.manager import ReplicationManager
+from gary.core.volumes.moves.node_interface import MovingNode
 
 POLL_S = 0.5
 STOP_POLL_S = 0.1

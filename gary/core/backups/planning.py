@@ -6,21 +6,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gary.core.backups.coverage import stopped_slots_with_data
-from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
-from gary.core.deployments.data.data_places import data_on, stored_data
-from gary.core.deployments.data.home_nodes import home_of
-from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import assignment_of, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.data_mounts import data_mounts, uses_mount
+from gary.core.deployments.volumes.data_places import data_on, stored_data
+from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.io.backup_requests import Reading
 from gary.core.tasks import TaskFailed
-from gary.data.base import DataKind, DataMount, FoundData
-from gary.data.snapshots import HeldSnapshot
-from gary.identity import NodeId, Slot, rendezvous, service_of
-from gary.reasons import ReasonCode
+from gary.model.identity import NodeId, Slot, rendezvous, service_of
+from gary.model.reasons import ReasonCode
 from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind
 from gary.spec.repositories import Repository, repository
+from gary.volumes.base import DataKind, DataMount, FoundData
+from gary.volumes.replication.snapshots import HeldSnapshot
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING, Protocol
 
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
-from gary.core.deployments.data import restores
-from gary.core.deployments.data.backup_records import KeptState
-from gary.core.deployments.data.replicated_groups import is_replicating
+from gary.core.deployments.backups import restores
+from gary.core.deployments.backups.backup_records import KeptState
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.failover.records import Stage, name_of
+from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.data_requests import DataOwner
+from gary.core.replication.failover.records import Stage, name_of
 from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.operations import COPYING, SnapshotHold
 from gary.core.tasks import TaskFailed
-from gary.data.base import DataMount
-from gary.data.snapshots import HeldSnapshot
-from gary.errors import CommandError
-from gary.identity import NodeId, Slot
+from gary.model.errors import CommandError
+from gary.model.identity import NodeId, Slot
+from gary.volumes.base import DataMount
+from gary.volumes.replication.snapshots import HeldSnapshot
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

@@ -1,4 +1,4 @@
-"""Restore the data of this node's slots. ``gary.core.deployments.data.restores`` decides what is missing."""
+"""Restore the data of this node's slots. ``gary.core.deployments.backups.restores`` decides what is missing."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
 from gary.core.backups.planning import data_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored, make_lasting
+from gary.core.deployments.backups import restores
+from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
 from gary.core.deployments.containers.reconciler import promised_container
-from gary.core.deployments.data import restores
-from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
-from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.volumes.data_places import data_on
 from gary.core.io.backup_requests import LoadDump
 from gary.core.io.data_requests import DataOwner, PrepareCopy, SwitchToCopy
-from gary.core.moves.node_interface import owner_of
-from gary.core.stored.write_queue import After
+from gary.core.storage.write_queue import After
 from gary.core.tasks import Cancelled, TaskFailed, wait_for
-from gary.identity import Slot
+from gary.core.volumes.moves.node_interface import owner_of
+from gary.model.identity import Slot
 from gary.runtime.base import ContainerState, Health
 from gary.spec import BackupPart, PartKind
 from gossip.backoff import Backoff

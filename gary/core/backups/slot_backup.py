@@ -17,21 +17,21 @@ from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
+from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP
-from gary.core.deployments.data.backup_history import backup_of
-from gary.core.deployments.data.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.volumes.data_mounts import data_mounts
 from gary.core.io.backup_requests import Access, Reading, Saved, SaveData, SaveDump
 from gary.core.io.data_requests import DataOwner, FindData
-from gary.core.moves.node_interface import owner_of
 from gary.core.replication.operations import SnapshotHold
 from gary.core.tasks import TaskFailed
-from gary.data.snapshots import HeldSnapshot
-from gary.identity import Slot
+from gary.core.volumes.moves.node_interface import owner_of
+from gary.model.identity import Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Backup, BackupPart, PartKind
 from gary.spec.codec import part_to_json
+from gary.volumes.replication.snapshots import HeldSnapshot
 
 ONE_OFF_POLL_S = 1.0
 ABANDONED_S = 30.0

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 
+from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.backups.catalog import BackupName
 from gary.core.backups.closed_slots import ClosedSlots
 from gary.core.backups.coordination import BackupRun
@@ -14,14 +15,13 @@ from gary.core.backups.part_sources import OwnRepository, PartSource
 from gary.core.backups.planning import coordinator, obstacle, would_interrupt_start
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
-from gary.core.deployments.data.backup_history import due_at_s, is_in_future, last_record, repository_hash
-from gary.core.deployments.data.backup_records import BackupRecord
-from gary.core.deployments.data.restores import restore_of
+from gary.core.deployments.backups.backup_history import due_at_s, is_in_future, last_record, repository_hash
+from gary.core.deployments.backups.backup_records import BackupRecord
+from gary.core.deployments.backups.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.scheduled_slots import CLOCK_CHECK_S
 from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy
-from gary.core.trust.hold_texts import ON_HOLD
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID
 

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket

@@ -20,20 +20,20 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from gary import operations as ops
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.messaging.stream_batches import BATCHES, unpacked
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.formats import FIRST
-from gary.identity import NodeId, pseudonym
-from gary.operations import CLUSTER_KEYS, Operation, Trait
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.model.formats import FIRST
+from gary.model.identity import NodeId, pseudonym
+from gary.protocol import operations as ops
+from gary.protocol.operations import CLUSTER_KEYS, Operation, Trait
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
+    from gary.core.access.trust.envelope import Entropy
+    from gary.core.access.trust.keys import KeyPair
     from gary.core.client.local_artifacts import LocalArtifacts
     from gary.core.client.shared_access import SharedCredential
-    from gary.core.trust.envelope import Entropy
-    from gary.core.trust.keys import KeyPair
 
 HELLO_WAIT_S = 3.0
 COMMAND_TIMEOUT_S = 30.0
@@ -114,7 +114,7 @@ class Operator:
 
         With an empty name, it is for the cluster.
         """
-        from gary.core.trust.credentials import credential
+        from gary.core.access.trust.credentials import credential
 
         return str(credential(self.key, name, self.cluster))
 
@@ -537,7 +537,7 @@ class Operator:
     def _send(
         self, holder: Holder, operation: Operation, deployment: str, arguments: Mapping[str, Any], wait_s: float
     ) -> Iterator[Mapping[str, Any]]:
-        from gary.core.trust.envelope import BadEnvelope, sign_command
+        from gary.core.access.trust.envelope import BadEnvelope, sign_command
 
         try:
             sent = sign_command(
@@ -663,7 +663,7 @@ def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str
 
 def _holders(found: Mapping[str, Any]) -> list[Holder]:
     """Parse the nodes that an agent lists as holding a deployment. Skip any whose key does not match its id."""
-    from gary.core.trust.keys import node_id_of
+    from gary.core.access.trust.keys import node_id_of
 
     holders: list[Holder] = []
     for entry in found.get("holders", ()):

@@ -11,7 +11,7 @@ import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from gary.core.trust.credentials import (
+from gary.core.access.trust.credentials import (
     VERIFICATION_SECRET_SIZE_BYTES,
     BadCredential,
     Credential,
@@ -20,7 +20,7 @@ from gary.core.trust.credentials import (
 )
 
 if TYPE_CHECKING:
-    from gary.core.trust.keys import KeyPair
+    from gary.core.access.trust.keys import KeyPair
 
 _SEED_PREFIX: Final = b"gary watchword seed\0"
 _PERSON: Final = b"gary shared"

@@ -14,18 +14,18 @@ from gary.core.backups.planning import coordinator
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.doctor.findings import format_duration
-from gary.core.commands.mounts.initial_contents import shown_size
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data.backup_history import backup_of
-from gary.core.deployments.data.lineage_records import Lineage
+from gary.core.commands.volumes.mounts.initial_contents import shown_size
+from gary.core.deployments.backups.backup_history import backup_of
+from gary.core.deployments.backups.lineage_records import Lineage
 from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, Snapshot
 from gary.core.tasks import TaskFailed
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.repositories import Backend, backend_of
+from gary.text.shell_commands import shell_command
 
 
 async def read_backup(

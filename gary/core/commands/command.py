@@ -13,9 +13,9 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.io.effects import Reply
 from gary.core.messaging.rpc import Responder
 from gary.core.tasks import Future, TaskFailed
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.operations import Operation
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol.operations import Operation
 
 Json = dict[str, Any]
 CONFINED = "confined"

@@ -9,8 +9,8 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.containers.removal import Removal
 from gary.core.deployments.deployment import Deployment
-from gary.errors import CommandError, ErrorCode
-from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 
 ADVERTISEMENT_WAIT_S = 5.0
 """How long a command waits for newly started nodes to advertise their deployments."""

@@ -1,4 +1,4 @@
-"""Runs each command by its row in ``gary.operations``: checks the caller and the arguments, and starts the handler."""
+"""Runs each command by its row in ``gary.protocol.operations``: checks the caller and the arguments, and starts the handler."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from dataclasses import replace
 from importlib import import_module
 from typing import Any
 
-from gary import operations as ops
-from gary.arguments import Field, read_fields, text
-from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
+from gary.core.commands.access.lost_access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.command import Command, Json, LocalResponder, deployment_name
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, find_deployment, may_be_held
 from gary.core.commands.node_interface import CommandedNode
@@ -17,9 +15,11 @@ from gary.core.commands.preconditions import check_no_member_is_refused, is_peer
 from gary.core.deployments.deployment import Deployment
 from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.core.tasks import TASKS_MAX, Future
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.operations import OPERATIONS, Caller, Operation, Trait
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol import operations as ops
+from gary.protocol.arguments import Field, read_fields, text
+from gary.protocol.operations import OPERATIONS, Caller, Operation, Trait
 
 POLL_S = 0.1
 _DEPLOYMENT_ID = Field("deployment", text(512))
@@ -41,7 +41,7 @@ def module_of(handler: str) -> str:
 class Commands:
     """The command dispatcher of one node. It imports a handler on first use, so an unused one takes no memory.
 
-    Each command is a task, which is cancelled when its caller leaves or loses access (``gary.core.commands.access``).
+    Each command is a task, which is cancelled when its caller leaves or loses access (``gary.core.commands.access.lost_access``).
     """
 
     def __init__(self, here: CommandedNode) -> None:
@@ -136,7 +136,7 @@ class Commands:
         fields = (*operation.fields_in("path"), *operation.fields)
         app = _valid((field for field in fields if field.name == "app"), arguments).get("app")
         if not operation.handler_for(caller):
-            from gary.core.commands.key_socket import redirection
+            from gary.core.commands.access.key_socket import redirection
 
             raise redirection(here, command, app)
         if app and Trait.WITHOUT_DEPLOYMENT not in operation.traits:

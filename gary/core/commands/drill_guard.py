@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary import operations as ops
 from gary import spec as specs
 from gary.core.commands.command import Command
-from gary.core.deployments.data.restores import restore_of, unfinished
+from gary.core.deployments.backups.restores import restore_of, unfinished
 from gary.core.deployments.documents.state import State
 from gary.core.drills.isolation import Isolated, isolate
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
 from gary.spec.drills import Drill
+from gary.text.shell_commands import shell_command
 
 _REFUSED = {
     **dict.fromkeys((ops.BACKUP, ops.BACKUPS, ops.READ_BACKUP, ops.RESTORE), "has no backups"),

@@ -7,40 +7,40 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from gary.core.advertising import Advertising, Settings
+from gary.core.access.external_secrets import ExternalSecrets
+from gary.core.access.key_access import KeyAccess
+from gary.core.access.trust.invitations import Invitations
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.state import TrustState
+from gary.core.access.trust.trust import Trust
 from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster
-from gary.core.content.manager import ContentManager
-from gary.core.data_uses import DataUses
+from gary.core.containers.failure_logs import Failures
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.events import EventLog
-from gary.core.external_secrets import ExternalSecrets
-from gary.core.failure_logs import Failures
-from gary.core.floating.manager import AddressManager
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
+from gary.core.images.manager import ContentManager
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import IoRequests
-from gary.core.key_access import KeyAccess
-from gary.core.losses import Losses
 from gary.core.messaging.rpc import Requests
-from gary.core.moves.manager import MoveManager
+from gary.core.networks.floating.manager import AddressManager
 from gary.core.networks.networking import Networking
+from gary.core.nodes.advertising import Advertising, Settings
+from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
-from gary.core.retained_data import RetainedData
-from gary.core.stored.enrolment import Enrolment
-from gary.core.stored.tombstones import Tombstones
-from gary.core.stored.write_queue import After, WriteQueue
+from gary.core.storage.enrolment import Enrolment
+from gary.core.storage.tombstones import Tombstones
+from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future, Tasks
-from gary.core.trust.invitations import Invitations
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.state import TrustState
-from gary.core.trust.trust import Trust
-from gary.core.volumes import Volumes
-from gary.errors import CommandError
-from gary.identity import DeploymentId, NodeId
+from gary.core.volumes.data_uses import DataUses
+from gary.core.volumes.moves.manager import MoveManager
+from gary.core.volumes.retained_data import RetainedData
+from gary.core.volumes.volume_list import Volumes
+from gary.model.errors import CommandError
+from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import Write
 from gossip import JoinFailed, Swim
 
@@ -101,7 +101,7 @@ class CommandedNode(Protocol):
 
     @property
     def is_on_hold(self) -> bool:
-        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
+        """Whether peers reject this node after a long absence. See ``gary.core.access.trust.hold``."""
 
     @property
     def is_expelled(self) -> bool:

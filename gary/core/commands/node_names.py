@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 
 NAMED_MAX = 5
 ID_LENGTH_MIN = 4

@@ -11,10 +11,10 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.messaging.rpc import PeerLost, TooManyRequests
 from gary.core.messaging.stream_batches import Unpacker
-from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.operations import Operation
+from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol.operations import Operation
 
 REPLY_WAIT_S = 1.0
 FIRST_ITEM_WAIT_S = 3.0

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from gary.core.access.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import BOOT_GRACE_S
 from gary.core.deployments.documents.state import State
-from gary.core.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot, service_of
-from gary.versions import UPGRADE_THAT_NODE, too_old
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId, Slot, service_of
+from gary.model.versions import UPGRADE_THAT_NODE, too_old
 
 FIRST_LISTING_WAIT_S = 2.0
 SYNC_WAIT_S = 2 * BOOT_GRACE_S

@@ -13,9 +13,9 @@ from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replies.status_json import is_converged, with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.group_health import awaits_restart
-from gary.core.deployments.health.problems import Naming, Problem, host_problems, of_version, problems
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
+from gary.core.deployments.status.group_health import awaits_restart
+from gary.core.deployments.status.problems import Naming, Problem, host_problems, of_version, problems
 from gossip import Status
 
 PROBLEMS_MAX = 20

@@ -6,14 +6,14 @@ from collections.abc import Iterable
 
 from gary.core.commands.node_names import ID_LENGTH_MIN, listed
 from gary.core.commands.replies.status_json import with_last_known_names
-from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import Naming
 from gary.core.deployments.scheduling.assignment import is_wanted, wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.errors import CommandError, ErrorCode
-from gary.identity import Slot, index_of, is_node_id, normalized_name, service_of, slot_order
-from gary.shell_commands import shell_command
+from gary.core.deployments.status.problems import Naming
+from gary.core.deployments.volumes.data_places import stored_data
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Slot, index_of, is_node_id, normalized_name, service_of, slot_order
+from gary.text.shell_commands import shell_command
 
 
 def find_slot(state: State, view: ClusterView, names: Naming, service: str, replica: str) -> Slot:

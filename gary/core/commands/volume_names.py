@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
-from gary.identity import NodeId
+from gary.core.deployments.volumes.data_places import data_on
+from gary.model.identity import NodeId
 
 
 def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:

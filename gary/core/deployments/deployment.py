@@ -15,18 +15,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from gary.core.batching import Batching, pause_for_peers_s
-from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.connection_draining import Drains, Wait
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.removal import Removal, StopOrder
 from gary.core.deployments.containers.replica_memory import ReplicaMemory
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
-from gary.core.deployments.data.data_check import unheard_owners
-from gary.core.deployments.data.data_gate import DataGate
-from gary.core.deployments.data.finding_publisher import FindingPublisher
-from gary.core.deployments.data.home_nodes import uses_data
-from gary.core.deployments.data.home_records import RetainedDataReport, inherit_homes
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
@@ -36,8 +30,6 @@ from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import Role, State
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
-from gary.core.deployments.health.member_losses import MemberLosses
-from gary.core.deployments.health.problem_log import ProblemLog
 from gary.core.deployments.networks.attachments import record_shared_endpoints, slots_to_reconnect
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
@@ -53,12 +45,20 @@ from gary.core.deployments.scheduling.departure import Departure
 from gary.core.deployments.scheduling.inviter import Inviter
 from gary.core.deployments.scheduling.placement import requirement
 from gary.core.deployments.scheduling.volunteer_search import Recruitment
+from gary.core.deployments.status.member_losses import MemberLosses
+from gary.core.deployments.status.problem_log import ProblemLog
+from gary.core.deployments.volumes.data_check import unheard_owners
+from gary.core.deployments.volumes.data_gate import DataGate
+from gary.core.deployments.volumes.finding_publisher import FindingPublisher
+from gary.core.deployments.volumes.home_nodes import uses_data
+from gary.core.deployments.volumes.home_records import RetainedDataReport, inherit_homes
 from gary.core.host.resources import Requirement
 from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.messaging.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
-from gary.core.stored.write_queue import After
-from gary.formats import FLOOR
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.core.nodes.cluster import NodeChange
+from gary.core.storage.write_queue import After
+from gary.model.formats import FLOOR
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
 
 EVALUATION_INTERVAL_S = 60.0

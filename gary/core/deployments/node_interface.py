@@ -10,31 +10,31 @@ from enum import Enum, auto
 from ipaddress import IPv4Network
 from typing import Protocol
 
-from gary.core.advertising import Advertising, Settings
+from gary.core.access.key_access import KeyAccess
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster
+from gary.core.containers.failure_logs import Failures
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
 from gary.core.deployments.generations.secret_access import SecretAccess
-from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
+from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.events import EventLog
-from gary.core.failure_logs import Failures
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import IoFailure, IoRequests
-from gary.core.key_access import KeyAccess
-from gary.core.known_directories import KnownDirectories
 from gary.core.messaging.outbox import Outbox
-from gary.core.retained_data import RetainedData
-from gary.core.stored.enrolment import Enrolment
-from gary.data.snapshots import ReplicatedMounts, Store
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.core.nodes.advertising import Advertising, Settings
+from gary.core.nodes.cluster import Cluster
+from gary.core.storage.enrolment import Enrolment
+from gary.core.volumes.known_directories import KnownDirectories
+from gary.core.volumes.retained_data import RetainedData
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Attachment, Container, StartRequest
 from gary.spec import Service
+from gary.volumes.replication.snapshots import ReplicatedMounts, Store
 
 
 class PrivateNetworks(Protocol):
@@ -280,7 +280,7 @@ class MemberNode(Protocol):
 
     @property
     def is_on_hold(self) -> bool:
-        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
+        """Whether peers reject this node after a long absence. See ``gary.core.access.trust.hold``."""
 
     @property
     def is_expelled(self) -> bool:

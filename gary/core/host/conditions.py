@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 
 from gary.core.clock import Clock
 from gary.core.host.path_reports import NO_REPORT, PathReport
-from gary.host_faults import HostFault, Overload
-from gary.identity import NodeId
+from gary.model.host_faults import HostFault, Overload
+from gary.model.identity import NodeId
 from gossip.backoff import Backoff
 
 FLAPPING_S = 180.0

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from gary.core.io.effects import CreateContainer, StartContainer, StopContainer
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import Capacity, Container, ContainerState, StartRequest
 from gary.spec import RuntimeName, Service
 

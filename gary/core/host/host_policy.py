@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from gary.core.host.capabilities import GPU_RUNTIMES
-from gary.host_and_port import split_address
 from gary.spec import Mount, MountType, Service
 from gary.spec.floating_addresses import needs_local_replica
 from gary.spec.host_data import is_application_path, is_within
+from gary.text.host_and_port import split_address
 
 ALL = "all"
 """In ``Policy.declines``: every kind of access, including the kinds that only a later Gary knows."""

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 MIB = 1024 * 1024
 HEADROOM_BYTES = 64 * MIB

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.network.base import PATH_MTU_MIN
 
 PEERS_MAX: Final = 128

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import SERVICES, HostUse, Policy
 from gary.core.host.memory_room import NO_NEED, MemoryNeed, MemoryRoom
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Constraint, RuntimeName
 
 ZONE = "zone"

@@ -11,12 +11,12 @@ from enum import Enum, auto
 
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
-from gary.data.base import DataMount, FoundData
-from gary.data.snapshots import HeldSnapshot
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from gary.spec import Port
 from gary.spec.repositories import Repository
 from gary.transfer.base import Content
+from gary.volumes.base import DataMount, FoundData
+from gary.volumes.replication.snapshots import HeldSnapshot
 
 
 @dataclass(frozen=True, slots=True)

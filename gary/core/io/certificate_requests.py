@@ -2,7 +2,7 @@
 
 A message is a 4-byte length followed by one msgpack array. A request has its name and its fields. A response has
 ``true`` and its fields, or ``false`` and the error. All keys are P-256, and all strings are PEM. The issuer is
-implemented in ``gary.daemon.certificates``.
+implemented in ``gary.daemon.access.certificates``.
 """
 
 from __future__ import annotations

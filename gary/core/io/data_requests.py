@@ -13,11 +13,11 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gary.core.io.base import IoRequest
-from gary.data.base import DataMount, FoundData
-from gary.data.snapshots import HeldSnapshot, Store
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.spec import Service
 from gary.transfer.base import Interruption, Source, Ticket
+from gary.volumes.base import DataMount, FoundData
+from gary.volumes.replication.snapshots import HeldSnapshot, Store
 
 ALL_SLOTS = "*"
 

@@ -8,9 +8,9 @@ from enum import Enum, auto
 from typing import Final
 
 from gary.core.io.base import IoRequest
-from gary.data.base import DataMount
-from gary.data.snapshots import Store
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
+from gary.volumes.base import DataMount
+from gary.volumes.replication.snapshots import Store
 
 QUIET_S: Final = 5.0
 """Data that is being copied back counts as complete when no file has changed for this long."""

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gary.core.io.base import IoRequest
-from gary.data.base import DataMount
-from gary.data.snapshots import HeldSnapshot
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
 from gary.spec.drills import Drill
+from gary.volumes.base import DataMount
+from gary.volumes.replication.snapshots import HeldSnapshot
 
 
 @dataclass(frozen=True, slots=True)

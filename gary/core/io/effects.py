@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gary.core.io.io_requests import RequestIo
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.runtime.base import LogWindow, StartRequest
 from gary.storage.base import Write
 from gossip import CancelTimer, Send, SetTimer

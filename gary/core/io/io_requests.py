@@ -15,7 +15,7 @@ from gary.runtime.base import Volume
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
-    from gary.cluster_socket.base import Listing
+    from gary.network.cluster_socket.base import Listing
 
 
 class AddressRequest(IoRequest[T_co]):

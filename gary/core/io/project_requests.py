@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gary.core.io.io_requests import ProjectRequest
-from gary.core.path_search import Search
-from gary.data.base import DataMount
-from gary.data.snapshots import Store
+from gary.core.volumes.path_search import Search
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Service
+from gary.volumes.base import DataMount
+from gary.volumes.replication.snapshots import Store
 
 
 @dataclass(frozen=True, slots=True)

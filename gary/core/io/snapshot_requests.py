@@ -11,9 +11,17 @@ from dataclasses import dataclass
 
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
-from gary.data.base import DataMount
-from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents, WriteCheck
 from gary.transfer.base import Interruption, Source, Ticket
+from gary.volumes.base import DataMount
+from gary.volumes.replication.snapshots import (
+    ListedStore,
+    PulledSnapshot,
+    ScrubCursor,
+    ScrubStep,
+    Store,
+    StoreContents,
+    WriteCheck,
+)
 
 
 @dataclass(frozen=True, slots=True)

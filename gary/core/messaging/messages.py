@@ -18,8 +18,8 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import Policy
 from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources, Requirement
-from gary.errors import GaryError
-from gary.identity import DeploymentId, NodeId, Slot, is_node_id
+from gary.model.errors import GaryError
+from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.spec import Constraint, RuntimeName
 
 LIST_LENGTH_MAX = 20_000
@@ -236,7 +236,7 @@ class More:
 
 @dataclass(frozen=True, slots=True)
 class CertificateExchange:
-    """Message with a node's request for a new certificate, or the response; see ``gary.core.trust.join_request``."""
+    """Message with a node's request for a new certificate, or the response; see ``gary.core.access.trust.join_request``."""
 
     body: bytes
 

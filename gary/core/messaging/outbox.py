@@ -10,8 +10,8 @@ import msgpack
 from gary.core.clock import Clock
 from gary.core.messaging.messages import Cancel, Message, More, Request, Response, encode
 from gary.core.messaging.old_peers import exchanged_parts
-from gary.errors import CommandError
-from gary.identity import NodeId
+from gary.model.errors import CommandError
+from gary.model.identity import NodeId
 from gossip import Effect, Lane, Swim
 
 

@@ -18,8 +18,8 @@ from typing import Any, Protocol
 import msgpack
 
 from gary.core.messaging.messages import Cancel, MalformedMessage, More, Request, Response
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.identity import NodeId
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.model.identity import NodeId
 
 REPEAT_S = 1.0
 PAUSE_S_MIN = 0.01

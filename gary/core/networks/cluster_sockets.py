@@ -20,12 +20,12 @@ from gary.core.events import EventLog
 from gary.core.host.engines import Engines
 from gary.core.io.io_requests import IoFailure, IoRequests, ServeSockets
 from gary.core.networks.network_cache import NetworkCache, NetworkPart
-from gary.identity import DeploymentId, NodeId, service_of
-from gary.reasons import waiting_for
+from gary.model.identity import DeploymentId, NodeId, service_of
+from gary.model.reasons import waiting_for
 from gary.spec import DEFAULT_NETWORK, Service
 
 if TYPE_CHECKING:
-    from gary.cluster_socket.base import Listing
+    from gary.network.cluster_socket.base import Listing
 
 CHECK_S = 2.0
 """How often the servers are checked while nothing changes."""

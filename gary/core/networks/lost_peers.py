@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from gary.core.clock import Clock
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 GAP_S: Final = 10.0
 """The wait while this node reaches half of the hosts. A server holds the locks of a dead client for this long."""

@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from ipaddress import IPv4Network
 
-from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.host_networks import clients, private_networks
 from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId, NodeId
+from gary.core.nodes.cluster import Cluster
+from gary.model.identity import DeploymentId, NodeId
 from gary.network.base import Client, PrivateNetwork
 
 

@@ -11,10 +11,9 @@ from dataclasses import replace
 from functools import lru_cache, partial
 from ipaddress import IPv4Network
 
-from gary.core.advertising import Settings
+from gary.core.access.trust.keys import wireguard_public
 from gary.core.batching import Batching, pause_for_peers_s
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster
 from gary.core.deployments.containers.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -36,8 +35,9 @@ from gary.core.networks.path_repairs import Route, routes
 from gary.core.networks.paths import Paths, probe_address
 from gary.core.networks.shared_networks import SharedNetworks
 from gary.core.networks.silent_peers import SilentPeers
-from gary.core.trust.keys import wireguard_public
-from gary.identity import DeploymentId, NodeId, service_of
+from gary.core.nodes.advertising import Settings
+from gary.core.nodes.cluster import Cluster
+from gary.model.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment
 from gary.spec import RuntimeName, Service

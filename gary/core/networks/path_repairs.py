@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from gary.core.host.path_reports import NO_REPORT, PathReport
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 Reports = Mapping[NodeId, PathReport]
 """The reports of the nodes whose hosts are up. Empty reports may be omitted."""

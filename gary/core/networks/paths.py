@@ -16,15 +16,15 @@ from typing import Final
 
 from gary.core.batching import MANY_PEERS
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster
 from gary.core.events import EventLog
 from gary.core.host.conditions import Conditions
 from gary.core.host.path_reports import NO_REPORT, PEERS_MAX, PathReport
 from gary.core.io.io_requests import IoRequests, WatchPaths
 from gary.core.networks.path_repairs import Reports, is_blocked
 from gary.core.networks.silent_peers import SilentPeers
-from gary.host_faults import HostFault
-from gary.identity import NodeId
+from gary.core.nodes.cluster import Cluster
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
 from gossip.backoff import Backoff
 
 RECOVERY: Final = Backoff(5.0, 80.0)

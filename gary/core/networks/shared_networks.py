@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from gary.core.clock import Clock, DelayedCall
-from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.membership_proofs import proof_of_instance
 from gary.core.deployments.documents.state import State
@@ -20,8 +19,9 @@ from gary.core.deployments.networks.network_services import guests
 from gary.core.deployments.networks.network_shares import Shared, SharedNetwork, split_key
 from gary.core.messaging.messages import OrphanQuery
 from gary.core.messaging.outbox import Outbox
-from gary.core.stored.enrolment import Enrolment
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.core.nodes.cluster import Cluster
+from gary.core.storage.enrolment import Enrolment
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK, Network
 
 ASK_AGAIN_S = 1.0

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Final
 
 from gary.core.clock import Clock, DelayedCall
-from gary.core.cluster import Cluster
 from gary.core.host.conditions import Conditions
 from gary.core.io.io_requests import IoRequests, ProbeTunnel
-from gary.identity import NodeId
+from gary.core.nodes.cluster import Cluster
+from gary.model.identity import NodeId
 from gary.network.base import Peer, PrivateNetwork, Wanted
 
 PAUSE_S: Final = 1.0

@@ -7,22 +7,22 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from gary.core.deployments.data.data_mounts import data_left_behind
-from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.group_health import GroupHealth
-from gary.core.deployments.health.problems import Problem, of_group, on_one_node, problems
+from gary.core.deployments.replication.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
+from gary.core.deployments.status.group_health import GroupHealth
+from gary.core.deployments.status.problems import Problem, of_group, on_one_node, problems
+from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, is_under_maintenance, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import REMEMBERED_S, TURN_S, Alert, Kind, Subject
 from gary.core.replication.prediction import Obstacle, fate_of, recorded_group
-from gary.identity import DeploymentId, NodeId
-from gary.problem_codes import CERTIFICATE_CODES, ProblemCode
-from gary.promotion_hints import promotion_hint
-from gary.reasons import describe
-from gary.shell_commands import shell_command
+from gary.model.identity import DeploymentId, NodeId
+from gary.model.problem_codes import CERTIFICATE_CODES, ProblemCode
+from gary.model.promotion_hints import promotion_hint
+from gary.model.reasons import describe
+from gary.text.shell_commands import shell_command
 
 SECOND_INSTANCE_S = 5.0
 """After a take-over, a busy engine may list the stop of Compose's container later than the start of Gary's."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
+from gary.core.access.trust.hold_texts import HOLD_EFFECT
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import host_problems, last_overload, of_overloads
+from gary.core.deployments.status.problems import host_problems, last_overload, of_overloads
 from gary.core.host.conditions import OVERLOAD_S
 from gary.core.io.io_requests import DiskSpace
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import Alert, Kind, Subject
-from gary.core.trust.hold_texts import HOLD_EFFECT
-from gary.host_faults import HostFault
-from gary.identity import NodeId
-from gary.problem_codes import ProblemCode
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
+from gary.model.problem_codes import ProblemCode
 
 LOST_S = 12.0
 FAULT_S = 30.0

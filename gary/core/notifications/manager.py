@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
 
-from gary import operations as ops
-from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
+from gary.core.access.trust.ledger_entries import Receiver
+from gary.core.deployments.backups.backup_history import backup_of, is_overdue, last_record
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
@@ -31,11 +31,11 @@ from gary.core.notifications.notices import (
     messages_by_problem,
     notice_of,
 )
-from gary.core.stored.stored_records import put_notices, unpack
+from gary.core.storage.stored_records import put_notices, unpack
 from gary.core.tasks import TaskFailed
-from gary.core.trust.ledger_entries import Receiver
-from gary.errors import CommandError
-from gary.identity import DeploymentId, NodeId
+from gary.model.errors import CommandError
+from gary.model.identity import DeploymentId, NodeId
+from gary.protocol import operations as ops
 from gossip.backoff import Backoff
 
 LOOK_S = 2.0

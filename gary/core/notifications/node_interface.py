@@ -7,16 +7,16 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.events import EventLog
-from gary.core.losses import Losses
 from gary.core.networks.networking import Networking
+from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
-from gary.core.stored.tombstones import Tombstones
-from gary.core.stored.write_queue import After
+from gary.core.storage.tombstones import Tombstones
+from gary.core.storage.write_queue import After
 from gary.core.tasks import Tasks
-from gary.identity import DeploymentId, NodeId
+from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import Write
 from gossip import Swim
 
@@ -37,7 +37,7 @@ class NotifyingNode(Protocol):
 
     @property
     def is_on_hold(self) -> bool:
-        """Whether peers reject this node after a long absence. See ``gary.core.trust.hold``."""
+        """Whether peers reject this node after a long absence. See ``gary.core.access.trust.hold``."""
 
     @property
     def is_expelled(self) -> bool: ...

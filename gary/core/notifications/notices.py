@@ -16,8 +16,8 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from gary.core.notifications.io_requests import Message
-from gary.identity import DeploymentId, NodeId
-from gary.printable import printable
+from gary.model.identity import DeploymentId, NodeId
+from gary.text.printable import printable
 from gossip.backoff import Backoff
 
 TURN_S = 10.0

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gary.core.io.fence_requests import ChangeFences, FenceRequest
 from gary.core.messaging.messages import GroupReport, GroupReports
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gossip import Lane
 
 REPORTS_MAX = 32

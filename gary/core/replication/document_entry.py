@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.containers.final_exits import inherit_completion
-from gary.core.deployments.data.data_moves import as_paused
-from gary.core.deployments.data.group_homes import (
+from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.replication.group_homes import (
     has_group,
     recorded_sources,
     take_former_group,
@@ -14,12 +14,12 @@ from gary.core.deployments.data.group_homes import (
     take_stopped_slots,
     turn_on,
 )
-from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, stored_sources
-from gary.core.deployments.documents.draft import Draft
-from gary.core.failover.protocol import without_minimum
-from gary.core.failover.records import GroupEntry, Stage, Takeover
+from gary.core.deployments.replication.replicated_groups import GroupSpec, can_continue, stored_sources
+from gary.core.deployments.volumes.data_moves import as_paused
+from gary.core.replication.failover.protocol import without_minimum
+from gary.core.replication.failover.records import GroupEntry, Stage, Takeover
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId, index_of
+from gary.model.identity import NodeId, index_of
 
 
 def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None = None) -> None:

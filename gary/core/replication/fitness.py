@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Fitness, Grade, worst
 from gary.core.deployments.scheduling.suitability import AssessingNode, assess
-from gary.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
 
 
 class SelfReport(NamedTuple):

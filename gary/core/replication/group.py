@@ -10,13 +10,22 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gary.core.deployments.data.group_homes import is_placed_by
-from gary.core.deployments.data.home_nodes import home_of
-from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
-from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.node_interface import MissingContent
-from gary.core.failover import stages
-from gary.core.failover.protocol import (
+from gary.core.deployments.replication.group_homes import is_placed_by
+from gary.core.deployments.replication.replicated_groups import belongs_elsewhere, is_replicating
+from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.io.snapshot_requests import (
+    DeleteSnapshots,
+    OpenStore,
+    PullSnapshot,
+    RemoveStore,
+    ReserveSpace,
+    TakeSnapshot,
+)
+from gary.core.replication.document_entry import publish
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import (
     RENEW_S,
     WAIT_S,
     Election,
@@ -28,16 +37,7 @@ from gary.core.failover.protocol import (
     step_down,
     vote,
 )
-from gary.core.failover.records import Intent, Kind, Report, Snapshot, Stage, decode_report, repeat_report
-from gary.core.io.snapshot_requests import (
-    DeleteSnapshots,
-    OpenStore,
-    PullSnapshot,
-    RemoveStore,
-    ReserveSpace,
-    TakeSnapshot,
-)
-from gary.core.replication.document_entry import publish
+from gary.core.replication.failover.records import Intent, Kind, Report, Snapshot, Stage, decode_report, repeat_report
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.holder.holder import Holder
 from gary.core.replication.home.home import Home
@@ -52,7 +52,7 @@ from gary.core.replication.routine_reports import is_routine
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.store.history import kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
-from gary.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
 
 THIN_AGAIN_S = 10.0

@@ -6,11 +6,11 @@ from typing import Protocol
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.failover.protocol import Record, Voter
-from gary.core.failover.records import SavedGroup
+from gary.core.replication.failover.protocol import Record, Voter
+from gary.core.replication.failover.records import SavedGroup
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.local_store import LocalStore
-from gary.identity import Slot
+from gary.model.identity import Slot
 
 
 class CheckedGroup(Protocol):

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from gary.core.deployments.networks.host_networks import attachments
-from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease, upholds_minimum
-from gary.core.failover.records import Kind, Report
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.replication.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease, upholds_minimum
+from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.participant import EARLY_S, Participant
-from gary.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot
 from gary.spec import Partition
 
 RESEND_S = 0.5

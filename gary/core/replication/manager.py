@@ -8,22 +8,22 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary.core.deployments.data.replicated_groups import group_with, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.node_interface import LeaseState, MissingContent, UncopiedResult
-from gary.core.failover.protocol import Voter
-from gary.core.failover.records import SavedGroup, decode_saved, encode_saved
+from gary.core.deployments.replication.replicated_groups import group_with, is_replicating, replicated_groups
+from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.messaging.messages import GroupReport
+from gary.core.replication.failover.protocol import Voter
+from gary.core.replication.failover.records import SavedGroup, decode_saved, encode_saved
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.stored import stored_records
-from gary.core.stored.write_queue import After
-from gary.data.snapshots import ReplicatedMounts, Store
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.core.storage import stored_records
+from gary.core.storage.write_queue import After
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
-from gary.shell_commands import shell_command
 from gary.spec.host_data import is_within
+from gary.text.shell_commands import shell_command
+from gary.volumes.replication.snapshots import ReplicatedMounts, Store
 
 if TYPE_CHECKING:
     from gary.core.replication.batches import Batches

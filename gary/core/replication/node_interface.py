@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from gary.core.host_checks import EngineChecks
-from gary.core.moves.node_interface import MovingNode
-from gary.core.stored.write_queue import After, WriteQueue
+from gary.core.nodes.host_checks import EngineChecks
+from gary.core.storage.write_queue import After, WriteQueue
+from gary.core.volumes.moves.node_interface import MovingNode
 from gary.storage.base import Write
 
 

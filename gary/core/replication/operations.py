@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import IntEnum, auto
 from typing import TypeVar
 
-from gary.core.failover.protocol import Position
+from gary.core.replication.failover.protocol import Position
 
 DATA_MISSING = "its replicated data is missing on this host"
 COPYING = "copying the data to its holders"

@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from gary.core.failover.protocol import Voter
-from gary.core.failover.records import Intent, Kind, Report, ScrubReport, encode_report
 from gary.core.messaging.messages import GroupReport
 from gary.core.replication.batches import Batches
+from gary.core.replication.failover.protocol import Voter
+from gary.core.replication.failover.records import Intent, Kind, Report, ScrubReport, encode_report
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.data.snapshots import Store
-from gary.identity import NodeId
+from gary.model.identity import NodeId
+from gary.volumes.replication.snapshots import Store
 
 DOWN_REPEAT_S = 7.5
 """How often a request is repeated to a node that gossip has declared dead."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.health.group_health import Damage, GroupHealth, awaiting_import
+from gary.core.deployments.status.group_health import Damage, GroupHealth, awaiting_import
 from gary.core.replication.group import Group
 
 

@@ -6,15 +6,28 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts, written_in_any_spec
-from gary.core.deployments.data.data_moves import services_of
-from gary.core.deployments.data.data_places import all_copies
-from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicating, replicated_groups
+from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.replication.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.scheduling.grades import Fitness
 from gary.core.deployments.scheduling.memory_needs import group_need
-from gary.core.failover.protocol import (
+from gary.core.deployments.volumes.data_mounts import data_left_behind, data_mounts, written_in_any_spec
+from gary.core.deployments.volumes.data_moves import services_of
+from gary.core.deployments.volumes.data_places import all_copies
+from gary.core.host.host_policy import ONLY_VOTES
+from gary.core.host.memory_room import EXHAUSTED
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.snapshot_requests import (
+    ExportData,
+    OpenStore,
+    PullSnapshot,
+    ScrubSnapshot,
+    TakeSnapshot,
+    anonymous_volumes_of,
+)
+from gary.core.replication.batches import Batches
+from gary.core.replication.failover.protocol import (
     LEASE_S,
     NO_TERM,
     RENEW_S,
@@ -29,7 +42,7 @@ from gary.core.failover.protocol import (
     shut_down,
     upholds_minimum,
 )
-from gary.core.failover.records import (
+from gary.core.replication.failover.records import (
     Intent,
     Kind,
     Report,
@@ -39,33 +52,20 @@ from gary.core.failover.records import (
     encode_saved,
     note_of,
 )
-from gary.core.failover.vote_wait import VoteWait
-from gary.core.host.host_policy import ONLY_VOTES
-from gary.core.host.memory_room import EXHAUSTED
-from gary.core.io.data_requests import DataOwner
-from gary.core.io.snapshot_requests import (
-    ExportData,
-    OpenStore,
-    PullSnapshot,
-    ScrubSnapshot,
-    TakeSnapshot,
-    anonymous_volumes_of,
-)
-from gary.core.moves.node_interface import owner_of
-from gary.core.replication.batches import Batches
+from gary.core.replication.failover.vote_wait import VoteWait
 from gary.core.replication.fitness import SelfReport, fitness_of, port_conflict
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.outbox import Outbox
 from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
-from gary.core.stored import stored_records
-from gary.core.trust.hold_texts import ON_HOLD
-from gary.data.base import DataMount
-from gary.host_faults import HostFault
-from gary.identity import NodeId, Slot
+from gary.core.storage import stored_records
+from gary.core.volumes.moves.node_interface import owner_of
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Service
+from gary.volumes.base import DataMount
 
 EARLY_S = 0.001
 """A timer may fire this much too early."""

@@ -12,9 +12,9 @@ from enum import Enum
 from typing import NamedTuple
 
 from gary.core.deployments.scheduling.grades import Fitness, Grade
-from gary.core.failover.protocol import VOTERS_MAX, Record
+from gary.core.replication.failover.protocol import VOTERS_MAX, Record
 from gary.core.replication.home.choices import VOTERS_MIN
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Partition
 
 

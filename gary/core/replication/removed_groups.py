@@ -9,9 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary.core.deployments.documents.state import Home
-from gary.core.failover import stages
-from gary.core.failover.protocol import Position, force
-from gary.core.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     DiscardLiveData,
@@ -23,12 +20,15 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
     anonymous_volumes_of,
 )
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import Position, force
+from gary.core.replication.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
 from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.local_store import readable_snapshots
 from gary.core.tasks import Future, TaskFailed
-from gary.data.snapshots import StoreContents
-from gary.identity import Slot
+from gary.model.identity import Slot
+from gary.volumes.replication.snapshots import StoreContents
 
 _KEPT_FOR = "the state when the data was exported"
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.failover.protocol import WAIT_S, reaches_minimum, without_minimum
-from gary.core.failover.records import Kind, Report
+from gary.core.replication.failover.protocol import WAIT_S, reaches_minimum, without_minimum
+from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 
 def is_routine(group: Participant, sender: NodeId, report: Report) -> bool:

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gary.core.failover.protocol import Position
-from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.io.snapshot_requests import ScrubSnapshot
+from gary.core.replication.failover.protocol import Position
+from gary.core.replication.failover.records import Kind, Stage, name_of
 from gary.core.replication.home.restores import SnapshotRestore
 from gary.core.replication.participant import Participant
-from gary.data.snapshots import ScrubCursor, ScrubStep, StoreContents
+from gary.volumes.replication.snapshots import ScrubCursor, ScrubStep, StoreContents
 
 EVERY_S = 86400.0
 AFTER_START_S = 600.0

@@ -16,8 +16,8 @@ from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.replication.group_interface import CheckedGroup
-from gary.identity import NodeId, Slot, service_of
-from gary.reasons import ReasonCode, code_of, describe
+from gary.model.identity import NodeId, Slot, service_of
+from gary.model.reasons import ReasonCode, code_of, describe
 
 WAITING_S = 120.0
 """How long a container may wait for its network, its lease or its files without an error. The host may only be busy."""

@@ -6,17 +6,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from gary import operations as ops
-from gary.core.content.peer_requests import source_in
-from gary.core.failover.protocol import Position
-from gary.core.failover.records import Kind, name_of
+from gary.core.images.peer_requests import source_in
 from gary.core.io.snapshot_requests import OfferSnapshot, PullSnapshot
-from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.replication.failover.protocol import Position
+from gary.core.replication.failover.records import Kind, name_of
 from gary.core.replication.participant import Participant
-from gary.data.snapshots import PulledSnapshot
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol import operations as ops
 from gary.transfer.base import Interruption, Ticket
+from gary.volumes.replication.snapshots import PulledSnapshot
 
 RETRY_S = 1.0
 INCREMENT_ATTEMPTS = 3

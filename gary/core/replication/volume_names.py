@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from gary.core.deployments.data.replicated_groups import is_replicating
-from gary.core.failover.records import SavedGroup, Stage
+from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.data_requests import DataOwner, GroupNames, KeepVolumeNames, NameEvent
+from gary.core.replication.failover.records import SavedGroup, Stage
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.data.base import DataKind, DataMount
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
+from gary.volumes.base import DataKind, DataMount
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

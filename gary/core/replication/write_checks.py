@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from gary.core.failover.protocol import RENEW_S
 from gary.core.io.snapshot_requests import CheckStore, CloseStore
+from gary.core.replication.failover.protocol import RENEW_S
 from gary.core.replication.group_interface import CheckedGroup
-from gary.data.snapshots import WriteCheck
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
+from gary.volumes.replication.snapshots import WriteCheck
 
 CHECK_S = 8.0
 IDLE_CHECK_S = 60.0

@@ -1,6 +1,6 @@
 """The main program of the DNS server process. It serves the latest table of records that the agent has sent.
 
-``gary.child_processes`` describes the protocol. A frame is a marshalled ``Table``. Agents of other versions expect the
+``gary.system.child_processes`` describes the protocol. A frame is a marshalled ``Table``. Agents of other versions expect the
 greeting ``PID BUILD``, with these descriptors: the UDP, TCP and control sockets, the counters and stderr. A server that
 is told to exit first answers the queries in flight. While no agent is connected, the server exits if its network
 namespace is removed or Gary is uninstalled.
@@ -17,10 +17,10 @@ import sys
 from collections.abc import Generator
 from time import monotonic
 
-from gary.memory_protection import lock_memory
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive, within
 from gary.network.dns.resolver import Names
 from gary.network.dns.server import COUNTERS, Server
+from gary.system.memory_protection import lock_memory
 
 PROCESS_NAME = "gary-dns"
 LENGTH_SIZE_BYTES = 4

@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 from typing import Final
 
-from gary.image_pins import Origin, Pin, Variant
+from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import limits
 from gary.spec.floating_addresses import checked_address
 from gary.spec.model import (

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gary.engine.duplex_socket import DuplexSocket
+from gary.docker_client.duplex_socket import DuplexSocket
+from gary.text.untrusted_json import parse_json
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import Connection, Message, encoded, number, peer_errors
-from gary.untrusted_json import parse_json
 
 WINDOW_BYTES: Final = 2 * 2**20
 DATA_BYTES_MAX: Final = 2**18

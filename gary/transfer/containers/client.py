@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.transfer.base import CONTAINER_KEY, Ticket
 from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.protocol import begin

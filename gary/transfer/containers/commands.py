@@ -12,8 +12,8 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from gary.engine.client import EngineError, Json
-from gary.engine.containers import Attachment, ContainerApi, Exec
+from gary.docker_client.client import EngineError, Json
+from gary.docker_client.containers import Attachment, ContainerApi, Exec
 from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.containers.processes import is_visible, signal_command
 from gary.transfer.errors import PeerFailed, TransferFailed

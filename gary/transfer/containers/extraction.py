@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
-from gary.filesystem import closing_descriptor
+from gary.system.filesystem import closing_descriptor
 from gary.transfer.errors import TransferFailed
 
 BUFFER_BYTES: Final = 2**16

@@ -12,7 +12,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, cast
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.transfer.containers.channel import Channel
 from gary.transfer.containers.extraction import BUFFER_BYTES, extract
 from gary.transfer.errors import PeerFailed, TransferFailed

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Final
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.transfer.containers.client import Target
 from gary.transfer.containers.sockets import relay, reset_on_close
 from gary.transfer.errors import TransferFailed

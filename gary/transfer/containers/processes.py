@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from gary.engine.containers import ContainerApi
-from gary.syscalls import setns
+from gary.docker_client.containers import ContainerApi
+from gary.system.syscalls import setns
 from gary.transfer.errors import TransferFailed
 
 CONNECT_S: Final = 10.0

@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
-from gary.engine.client import EngineError
-from gary.engine.containers import ContainerApi
+from gary.docker_client.client import EngineError
+from gary.docker_client.containers import ContainerApi
 from gary.transfer.base import StreamKind
 from gary.transfer.containers import commands, processes, sockets
 from gary.transfer.containers.channel import Channel

@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from typing import Final
 
-from gary.engine.duplex_socket import DuplexSocket
+from gary.docker_client.duplex_socket import DuplexSocket
 from gary.transfer.containers.channel import Channel
 from gary.transfer.errors import PeerFailed, TransferFailed
 

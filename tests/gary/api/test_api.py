@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from gary.api.metrics import Metrics
 from gary.api.server import BODY_SIZE_BYTES_MAX, STATUS, STREAMS_MAX
-from gary.errors import CommandError, ErrorCode, SocketUnusable
+from gary.model.errors import CommandError, ErrorCode, SocketUnusable
 from tests.examples import examples
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 

@@ -16,7 +16,7 @@ import pytest
 
 from gary.api.unix_socket import listen
 from gary.config import ControlSocket
-from gary.errors import SocketUnusable
+from gary.model.errors import SocketUnusable
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
 NOBODY = 65534

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from gary.backup.client_filter import ClientFilter
+from gary.backups.client_filter import ClientFilter
 from gary.core.io.backup_requests import ClosedContainer, KeepClientsOut
 from gary.network.base import NetworkFailed
 

@@ -14,13 +14,13 @@ from socket import MSG_PEEK
 
 import pytest
 
-from gary.backup.container_commands import ContainerCommand
+from gary.backups.container_commands import ContainerCommand
 from gary.core.backups.dumps import confidential_values
 from gary.core.deployments.documents.state import State
-from gary.data.errors import DataError
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import Service, Spec
 from gary.spec.files import File, FileKind, Payload
+from gary.volumes.errors import DataError
 
 SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"Secret2\n"))
 SPECS = {Generation("", 0, "0"): Spec("shop", (Service("db", environment=(("P", "Variable1"),), files=(SECRET,)),))}

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from gary.backup import restic as restic_module
-from gary.backup.contents import adopt_contents
-from gary.backup.restic import Locked, Restic
+from gary.backups import restic as restic_module
+from gary.backups.contents import adopt_contents
+from gary.backups.restic import Locked, Restic
 from gary.core.backups.catalog import BackupName, kept_backups
 from gary.core.io.backup_requests import (
     Access,
@@ -33,12 +33,12 @@ from gary.core.io.backup_requests import (
     RestoreData,
     SaveData,
 )
-from gary.data.base import DataMount
-from gary.data.errors import DataError
 from gary.spec import Retention
 from gary.spec.repositories import repository
 from gary.transfer.base import Blob
-from gary.transfer.blob_store import Store, digest_of
+from gary.transfer.images.blob_store import Store, digest_of
+from gary.volumes.base import DataMount
+from gary.volumes.errors import DataError
 from tests.engines.requirement import backup_tools, require_copying, require_programs
 from tests.engines.sshd import SSHD
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, host, path_mount, shell, write

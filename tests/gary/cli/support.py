@@ -9,8 +9,8 @@ from typing import Any
 from typer.testing import CliRunner, Result
 
 from gary.cli.app import app
-from gary.identity import pseudonym
-from gary.reasons import code_of
+from gary.model.identity import pseudonym
+from gary.model.reasons import code_of
 from tests.gary.agent_double import CLUSTER, AgentDouble
 
 SHOP = pseudonym("shop", CLUSTER)

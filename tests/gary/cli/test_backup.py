@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from gary.cli import backup_steps
-from gary.cli.after_restore import missing_steps
-from gary.errors import CommandError, ErrorCode
+from gary.cli.backups import backup_steps
+from gary.cli.backups.after_restore import missing_steps
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup, Network, Restore, Service, Spec, to_json
 from gary.spec.domains import domain_labels
 from gary.spec.repositories import secret_file

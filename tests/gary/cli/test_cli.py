@@ -24,9 +24,11 @@ from typer.testing import CliRunner
 
 from gary import __version__
 from gary.cli import terminal
+from gary.cli.access.key_file import VARIABLE
 from gary.cli.app import app
 from gary.cli.command_table import MODULES, declared_in
-from gary.cli.deploy_wait import (
+from gary.cli.containers.log_prefixes import Prefixes
+from gary.cli.deploy.deploy_wait import (
     AGENT_DOWN_TIMEOUT_S,
     STALL_TIMEOUT_S,
     DeployWatch,
@@ -35,19 +37,17 @@ from gary.cli.deploy_wait import (
     wait_until_converged,
 )
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
-from gary.cli.key_file import VARIABLE
-from gary.cli.output.endpoints import endpoints_table
-from gary.cli.output.log_prefixes import Prefixes
-from gary.cli.output.nodes import nodes_table
-from gary.cli.output.promises import promises_table
-from gary.cli.output.ps import ps_table
-from gary.cli.output.replica_table import displayed_slots, problem_lines
-from gary.cli.output.status import status_page
+from gary.cli.networks.endpoints_output import endpoints_table
+from gary.cli.nodes.nodes_output import nodes_table
 from gary.cli.output.tables import TextTable
 from gary.cli.reference import reference
+from gary.cli.status.promises_output import promises_table
+from gary.cli.status.ps_output import ps_table
+from gary.cli.status.replica_table import displayed_slots, problem_lines
+from gary.cli.status.status_output import status_page
 from gary.cli.subcommands import Group
 from gary.config import decode
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import COMPOSE, DEPLOYED, SHOP, WHOLE, a_slot, a_status, gary
 from tests.interrupts import interrupt
@@ -851,9 +851,7 @@ def test_no_command_imports_heavy_modules_before_it_runs() -> None:
 @pytest.mark.long
 def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
     loaded = loaded_by("from gary.cli.app import app; app('--socket /absent version'.split(), standalone_mode=False)")
-    assert {name for name in loaded if name.startswith(("gary.cli.commands.", "pydantic"))} == {
-        "gary.cli.commands.version"
-    }
+    assert {name for name in loaded if name in MODULES.values() or "pydantic" in name} == {"gary.cli.nodes.version"}
 
 
 @pytest.mark.long
@@ -864,7 +862,7 @@ def test_the_most_used_commands_start_without_slow_parts_of_the_standard_library
 
 @pytest.mark.long
 def test_reading_a_compose_file_and_listing_changes_do_not_import_rich() -> None:
-    assert "rich" not in loaded_by("import gary.cli.compose_files, gary.cli.output.deploy_plan")
+    assert "rich" not in loaded_by("import gary.cli.deploy.compose_files, gary.cli.deploy.plan_output")
 
 
 @pytest.mark.long
@@ -886,9 +884,9 @@ def test_a_short_command_collects_no_garbage_from_its_start_to_its_exit() -> Non
 
 
 def test_the_table_has_every_command_that_a_module_registers() -> None:
-    registered = {"demo"}
-    for file in (REPOSITORY / "gary/cli/commands").glob("[a-z]*.py"):
-        declared = declared_in(f"gary.cli.commands.{file.stem}")
+    registered = set()
+    for file in (file for file in (REPOSITORY / "gary/cli").rglob("*.py") if "@subcommand" in file.read_text()):
+        declared = declared_in(".".join(file.relative_to(REPOSITORY).with_suffix("").parts))
         nested = [each for group in declared.values() if isinstance(group, Group) for each in group.subcommands]
         registered |= {name for name, each in declared.items() if each not in nested}
     assert registered == MODULES.keys()
@@ -911,7 +909,7 @@ def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_8
 def test_the_help_imports_no_command() -> None:
     loaded = loaded_by("from gary.cli.app import app; app(['--help'], standalone_mode=False)")
     assert "Everyday" in loaded
-    assert not {name for name in loaded if name.startswith("gary.cli.commands.")}
+    assert not {name for name in loaded if name in MODULES.values()}
 
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.compose_files import ComposeSelection
+from gary.cli.deploy.compose_files import ComposeSelection
 from gary.cli.options import split_replicas, split_slot, split_source
 from gary.spec import Spec, from_json
 from tests.gary.agent_double import AgentDouble, PreparedCommands

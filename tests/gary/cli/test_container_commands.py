@@ -10,7 +10,7 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 from gary.cli.app import app
-from gary.cli.container_commands import environment
+from gary.cli.containers.container_commands import environment
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import shutil
 import pytest
 from typer.testing import CliRunner
 
-from gary.cli import agent_choice
 from gary.cli.app import app
+from gary.cli.connection import agent_choice
 
 SSH = shutil.which("ssh")
 

@@ -18,10 +18,10 @@ from urllib.parse import urlsplit
 import pytest
 from selenium.webdriver import ActionChains, Keys
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.demo.cluster import DemoCluster
 from gary.cli.demo.engines import choose
+from gary.protocol import operations as ops
 from gary.spec import RuntimeName, Service, Spec, to_json
 from tests.browser import chromium
 

@@ -11,7 +11,7 @@ from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.elements import note, plain
 from gary.cli.dashboard.overview import overview_page
 from gary.compose import load
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Constraint
 from tests.benchmarks.measuring import wait_until
 from tests.simulations.support import app, cluster_of, settled

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from gary.cli.mounts.payload_spool import INLINE_TOTAL_BYTES_MAX
-from gary.cli.mounts.tar_archives import CannotUpload, packed, survey
-from gary.formats import FIRST
+from gary.cli.uploads.payload_spool import INLINE_TOTAL_BYTES_MAX
+from gary.cli.uploads.tar_archives import CannotUpload, packed, survey
+from gary.model.formats import FIRST
 from gary.spec import Mount, Payload, Service, from_json
 from gary.spec.host_data import UNKNOWN
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands

@@ -8,24 +8,24 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.dashboard import losses
 from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.elements import Element
-from gary.cli.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
+from gary.cli.deploy.plan_output import change_lines, host_loss_lines
+from gary.cli.deploy.progress_output import address_lines
 from gary.cli.exit_codes import NotConverged
-from gary.cli.output.deploy_plan import change_lines, host_loss_lines
-from gary.cli.output.deploy_progress import address_lines
-from gary.cli.output.endpoints import endpoints_table
-from gary.cli.output.nodes import nodes_table
-from gary.cli.output.ps import ps_table
-from gary.cli.output.status import status_page
-from gary.cli.output.what_if import loss_page, losses_table
-from gary.cli.what_if import cluster_facts
+from gary.cli.networks.endpoints_output import endpoints_table
+from gary.cli.nodes.nodes_output import nodes_table
+from gary.cli.status.ps_output import ps_table
+from gary.cli.status.status_output import status_page
+from gary.cli.status.what_if_facts import cluster_facts
+from gary.cli.status.what_if_output import loss_page, losses_table
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.doctor.findings import Severity
 from gary.core.host.host_policy import Policy
+from gary.protocol import operations as ops
 from gary.spec import Constraint, Mode, Partition, Port, Service, Spec, to_json
 from simulations.cluster import Cluster
 from tests.simulations.replicated import VOLUME, database

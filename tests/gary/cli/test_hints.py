@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from typer.main import get_command
 
-from gary import operations as ops
 from gary.cli.app import app
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable
+from gary.protocol import operations as ops
 from simulations import commands as simulator
 from tests.gary.compose.test_errors import errors_of
 
@@ -112,8 +112,12 @@ def test_every_command_that_a_message_quotes_is_valid() -> None:
 @pytest.mark.long
 def test_every_flag_that_a_message_names_exists() -> None:
     known = set().union(*_flags_by_command().values())
-    other_programs = ("gary/data/rsync.py", "gary/network/engine_rules.py", "gary/transfer/snapshot_streams.py")
-    other_programs += ("gary/cli/unsaved_data.py",)
+    other_programs = (
+        "gary/volumes/rsync.py",
+        "gary/network/firewall/engine_rules.py",
+        "gary/transfer/replication/snapshot_streams.py",
+    )
+    other_programs += ("gary/cli/deploy/unsaved_data.py",)
     named = [
         (place, flag)
         for place, text in _messages()

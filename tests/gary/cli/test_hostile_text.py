@@ -34,7 +34,7 @@ import pytest
 from typer.main import get_command
 
 from gary.cli.app import app
-from gary.identity import normalized_name
+from gary.model.identity import normalized_name
 from simulations import commands as simulator
 from simulations import outputs
 from tests.gary.real_agents import RealAgent

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cli.http_response import HttpResponse
+from gary.cli.connection.http_response import HttpResponse
 
 SIZED = b"HTTP/1.1 404 Not Found\r\nServer: test\r\nContent-Length: 5\r\n\r\nhello"
 CHUNKED = b"HTTP/1.1 404 Not Found\r\ntransfer-encoding: Chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n0\r\n"

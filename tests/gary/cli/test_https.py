@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.cli.commands.https import _compose_file
+from gary.cli.networks.https import _compose_file
 from gary.compose import load
 from gary.core.commands.deploy.global_limit import MEMBERS_MAX
 from gary.core.commands.doctor.checks import examine

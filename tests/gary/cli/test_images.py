@@ -10,15 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.client import Client
-from gary.cli.deploy_wait import DeployWatch, Progress
+from gary.cli.connection.client import Client
+from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.images import build_contexts, build_plans, build_platforms, building
+from gary.cli.images.copies_wait import wait_for_copies
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
-from gary.cli.images.replication_wait import wait_for_copies
-from gary.engine.api_versions import NEWEST_TESTED
-from gary.errors import CommandError
+from gary.docker_client.api_versions import NEWEST_TESTED
+from gary.model.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 from tests.gary.compose.test_builds import application

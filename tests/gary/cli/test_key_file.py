@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from gary.cli.access.key_file import VARIABLE, UnusableKey, default_key_file, load_key
 from gary.cli.app import app
-from gary.cli.key_file import VARIABLE, UnusableKey, default_key_file, load_key
 
 
 def test_the_key_file_path_comes_from_the_environment() -> None:

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from gary.cli import move_steps
-from gary.errors import CommandError, ErrorCode
+from gary.cli.volumes import move_steps
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.formats import READS
+from gary.model.formats import READS
 from tests.gary.agent_double import CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, gary
 

@@ -11,10 +11,10 @@ import pytest
 from rich.console import Console
 
 from gary.cli.exit_codes import BadInput
-from gary.cli.output.stats import stats_page
-from gary.cli.slot_labels import SlotLabels
+from gary.cli.output.slot_labels import SlotLabels
+from gary.cli.status.stats_output import stats_page
 from gary.cli.times import parse_time_s
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import WHOLE, a_slot, a_status, gary
 
@@ -154,7 +154,7 @@ def test_stats_shows_figures_and_says_what_is_missing(agent: AgentDouble, comman
 def test_stats_of_a_service_streams_its_replicas_and_hosts_until_the_application_is_removed(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gary.cli.commands.stats.INTERVAL_S", 0.0)
+    monkeypatch.setattr("gary.cli.status.stats.INTERVAL_S", 0.0)
     commands.answers = {"status": WHOLE, "stats": [USAGE, USAGE, CommandError(ErrorCode.NOT_FOUND, "removed")]}
     result = gary(agent, "stats", "shop/web", "--json")
     *answers, _ = map(json.loads, result.stdout.splitlines())

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from gary.cli.output.deploy_progress import progress_page
-from gary.core.commands.deploy.deploy_replication import HostLoss
-from gary.errors import CommandError, ErrorCode
+from gary.cli.deploy.progress_output import progress_page
+from gary.core.commands.deploy.replication_check import HostLoss
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 
@@ -95,7 +95,7 @@ def test_the_live_table_fits_the_screen_and_shows_what_a_starting_slot_waits_for
 def test_status_watch_shows_changes_and_outages_until_the_application_is_removed(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gary.cli.output.status_watch.INTERVAL_S", 0.0)
+    monkeypatch.setattr("gary.cli.status.status_watch.INTERVAL_S", 0.0)
     unavailable, not_found = (
         CommandError(ErrorCode.UNAVAILABLE, "unreachable"),
         CommandError(ErrorCode.NOT_FOUND, "gone"),

@@ -17,7 +17,7 @@ from gary.cli.command_table import MODULES
 REPOSITORY = Path(__file__).parents[3]
 OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines")
 """The modules that only ``gary demo`` loads. ``gary agent`` and ``gary simulate`` do not import their code."""
-LINUX_MODULES = ("gary.syscalls", "ctypes", "pynng", "automerge", "aiodocker", "aiohttp", "cryptography")
+LINUX_MODULES = ("gary.system.syscalls", "ctypes", "pynng", "automerge", "aiodocker", "aiohttp", "cryptography")
 """The modules that call Linux, and the agent's libraries."""
 LINUX_ATTRIBUTES = re.compile(
     r"(os|socket|select|signal|fcntl|time|resource|mmap|termios)\.("
@@ -81,8 +81,13 @@ def _linux_uses(nodes: list[ast.AST]) -> Iterator[str]:
 @pytest.mark.long
 def test_no_code_of_a_client_command_names_a_module_attribute_or_path_of_linux() -> None:
     code = _client_code()
-    commands = {f"gary.cli.commands.{file.stem}" for file in (REPOSITORY / "gary/cli/commands").glob("[a-z]*.py")}
-    assert {*commands, "gary.cli.remote.tunnel", "gary.transfer.upload", "gary.core.trust.envelope"} <= code.keys()
+    commands = set(MODULES.values()) - {"gary.cli.demo"}
+    assert {
+        *commands,
+        "gary.cli.connection.ssh.tunnel",
+        "gary.transfer.images.upload",
+        "gary.core.access.trust.envelope",
+    } <= code.keys()
     assert [(module, use) for module, nodes in code.items() for use in _linux_uses(nodes) if use != ALLOWED] == []
 
 

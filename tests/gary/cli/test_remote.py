@@ -10,9 +10,9 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from gary.cli.app import app
-from gary.cli.remote.addresses import STANDARD_SOCKETS, parse_addresses
+from gary.cli.connection.ssh.addresses import STANDARD_SOCKETS, parse_addresses
 from gary.config import resolve
-from gary.shell_commands import with_invocation
+from gary.text.shell_commands import with_invocation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.commands import remove
-from gary.errors import CommandError, ErrorCode
+from gary.cli.deploy import remove
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 

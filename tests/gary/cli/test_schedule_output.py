@@ -5,7 +5,7 @@ from __future__ import annotations
 from rich.console import Console, Group
 
 from gary.cli.output.cells import local_time
-from gary.cli.output.schedules import schedule_parts
+from gary.cli.status.schedules_output import schedule_parts
 
 AT = 1_800_000_000
 JOB = {"service": "report", "schedule": "@daily", "timezone": "UTC", "next_at": AT}

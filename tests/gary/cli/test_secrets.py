@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import SpecError, from_json, to_json
 from gary.spec.external import VALUE_BYTES_MAX, secret
 from tests.gary.agent_double import AgentDouble, PreparedCommands

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary.cli.contexts import Contexts, load_contexts, save_contexts
+from gary.cli.connection.contexts import Contexts, load_contexts, save_contexts
 from gary.cli.setup.facts import HostFacts
 from gary.cli.setup.lost_cluster import replaces_cluster
 from gary.cli.setup.session import Session
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from tests.gary.cli.test_setup_plan import running
 
 

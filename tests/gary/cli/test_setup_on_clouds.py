@@ -8,7 +8,7 @@ from importlib.resources import files
 import pytest
 
 from gary.cli.setup import root_shell
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 
 
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")

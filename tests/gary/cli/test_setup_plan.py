@@ -16,7 +16,7 @@ from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
 from gary.cli.setup.plan import Wishes, check_versions, involved, leavers, plan
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.uninstalling import replicated_data_notes
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from tests.simulations.support import cluster_of
 
 PORTS = (Port("tcp", 7946), Port("tcp", 7947), Port("tcp", 7948), Port("udp", 51820))

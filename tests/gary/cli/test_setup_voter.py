@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 from gary.cli.app import app
 from gary.cli.setup import session, setting_up
 from gary.config import resolve
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.cli.test_setup_plan import BARE
 
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
 from gary.cli.images.docker import Docker
 from gary.cli.images.early_connection import local_engine_url
 from gary.cli.images.shared_engine import images_from_agent
 from gary.core.client.local_artifacts import inspected_out
-from gary.engine import socket_identity
-from gary.errors import CommandError, ErrorCode
+from gary.docker_client import socket_identity
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Origin, Pin, Variant
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
 

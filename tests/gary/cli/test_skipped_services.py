@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from tests.gary.cli.support import DEPLOYED, a_slot, a_status, gary
 
 FILE = "name: shop\nservices:\n  web: {image: nginx}\n  stats: {image: nginx, profiles: [metrics]}\n"

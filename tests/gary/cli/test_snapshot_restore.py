@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli import move_steps
+from gary.cli.volumes import move_steps
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 

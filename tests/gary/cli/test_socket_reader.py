@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from gary.cli.client import UnixConnection
+from gary.cli.connection.client import UnixConnection
 
 
 @pytest.mark.long

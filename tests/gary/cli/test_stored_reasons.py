@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gary import frozen_text
-from gary.cli.output.replica_table import slot_line
-from gary.errors import CommandError, ErrorCode
-from gary.reasons import describe, exited
+from gary.cli.status.replica_table import slot_line
+from gary.model import frozen_text
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.reasons import describe, exited
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import Client, UnixConnection
+from gary.cli.connection.client import Client, UnixConnection
 from gary.cli.exit_codes import AgentUnreachable
 from gary.config import nearest_socket
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import SHOP, WHOLE, gary
 
@@ -170,7 +170,7 @@ def test_an_agent_socket_without_permission_is_found_and_named_in_the_error(
 def test_tab_completion_offers_the_values_that_fit_the_argument(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch, typed: str, offered: str
 ) -> None:
-    monkeypatch.setattr("gary.cli.commands.completion.REQUEST_TIMEOUT_S", 120.0)
+    monkeypatch.setattr("gary.cli.completion.REQUEST_TIMEOUT_S", 120.0)
     nodes = [{"name": name, "status": "alive"} for name in ("node-a", "two words")]
     commands.answers = {"ps": ONE, "status": WHOLE, "nodes": {"nodes": nodes}}
     result = gary(agent, "complete", "--", *typed.split(" "))

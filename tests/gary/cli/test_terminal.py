@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 from rich.text import Text
 
 from gary.cli import terminal
-from gary.cli.escaping_console import EscapingConsole
+from gary.cli.output.escaping_console import EscapingConsole
 from gary.cli.output.styles import Paragraph
 from gary.cli.output.tables import TextTable
-from gary.cli.wrapping import wrapped
+from gary.cli.output.wrapping import wrapped
 from gary.daemon.log_format import JsonFormatter, TextFormatter, print_startup_error
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
@@ -42,11 +42,11 @@ MAY_WRITE = {
     "gary/cli/setup/container_probe.py": "a pipe to gary setup",
     "gary/cli/setup/port_probe.py": "a pipe to gary setup",
     "gary/compose/__main__.py": "prints a page of the documentation",
-    "gary/daemon/certificates.py": "a pipe to the agent",
-    "gary/daemon/notifier.py": "a pipe to the agent",
-    "gary/cluster_socket/process.py": "a traceback for the agent's log",
+    "gary/daemon/access/certificates.py": "a pipe to the agent",
+    "gary/daemon/notifications/notifier.py": "a pipe to the agent",
+    "gary/network/cluster_socket/process.py": "a traceback for the agent's log",
     "gary/transfer/worker.py": "a pipe to the agent",
-    "gary/mounts/write_secrets_and_files.py": "prints to a file",
+    "gary/uploads/write_secrets_and_files.py": "prints to a file",
 }
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cli.unsaved_data import unsaved_data_warnings
+from gary.cli.deploy.unsaved_data import unsaved_data_warnings
 from gary.compose import Source, read
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, gary

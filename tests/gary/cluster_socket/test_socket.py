@@ -23,13 +23,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import child_processes
-from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
-from gary.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
-from gary.cluster_socket.http_server import CONNECTIONS_MAX
-from gary.cluster_socket.request_heads import HEADERS_MAX, LINE_BYTES_MAX, read_head
-from gary.cluster_socket.supervisor import ClusterSocketServers
 from gary.core.deployments.networks.routing import Routing, decode_routing, encode_routing
+from gary.network.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
+from gary.network.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
+from gary.network.cluster_socket.http_server import CONNECTIONS_MAX
+from gary.network.cluster_socket.request_heads import HEADERS_MAX, LINE_BYTES_MAX, read_head
+from gary.network.cluster_socket.supervisor import ClusterSocketServers
+from gary.system import child_processes
 from simulations.releases.archive import read
 
 OWN = "ab" * 32
@@ -243,7 +243,7 @@ def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(
     shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
     program = """
 import asyncio, pathlib, sys
-from gary.cluster_socket import base, supervisor
+from gary.network.cluster_socket import base, supervisor
 async def main():
     servers = supervisor.ClusterSocketServers(pathlib.Path(sys.argv[1]))
     print((await servers.serve({"key": base.Listing((), (), (), ())}))["key"], end="")

@@ -501,7 +501,7 @@ def test_explicit_keys_override_merge_keys_and_earlier_merges_win() -> None:
 
 @pytest.mark.parametrize(("file", "runtime"), [("demo.yaml", "docker"), ("demo-process.yaml", "process")])
 def test_the_samples_have_eight_replicas_in_two_services(file: str, runtime: str) -> None:
-    spec = load(Path(gary.__file__).parent / "samples" / file, {})
+    spec = load(Path(gary.__file__).parent / "cli/demo/samples" / file, {})
     assert {(service.name, service.replicas, str(service.runtime)) for service in spec.services} == {
         ("web", 5, runtime),
         ("worker", 3, runtime),

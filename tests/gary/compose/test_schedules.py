@@ -11,7 +11,7 @@ import pytest
 
 from gary.compose import ComposeErrors, load
 from gary.compose.schedules import time_zone
-from gary.core.deployments.data.backup_history import due_at_s
+from gary.core.deployments.backups.backup_history import due_at_s
 from gary.spec import (
     Action,
     RestartCondition,

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
-from gary.core.deployments.data.backup_history import due_at_s
-from gary.core.deployments.data.backup_records import (
+from gary.core.deployments.backups.backup_history import due_at_s
+from gary.core.deployments.backups.backup_records import (
     BackupRecord,
     RepositoryCheck,
     decode_backup,

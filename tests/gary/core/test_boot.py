@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.boot import boot, peer_writes
-from gary.core.stored.stored_records import put_cluster, put_ids
-from gary.identity import is_node_id
+from gary.core.storage.stored_records import put_cluster, put_ids
+from gary.model.identity import is_node_id
 from gary.storage.base import PutRecord, Stored, Table
 from gary.storage.memory import MemoryStorage
 from tests.gary.core.trust.standings import founded

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.access.trust.keys import KeyPair
 from gary.core.commands.doctor.capacity import Limit, capacity, shortages
 from gary.core.commands.doctor.facts import CapacityFacts, HostFacts
 from gary.core.commands.doctor.findings import Severity
 from gary.core.host.resources import AvailableResources
-from gary.core.node_profile import MEMORY_STEP_BYTES, Amounts, Profile, decode_profile, encode_profile
-from gary.core.trust.keys import KeyPair
+from gary.core.nodes.node_profile import MEMORY_STEP_BYTES, Amounts, Profile, decode_profile, encode_profile
 
 MIB, GIB = 1 << 20, 1 << 30
 KEY = KeyPair(b"k" * 32).public

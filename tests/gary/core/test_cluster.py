@@ -6,15 +6,15 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from gary.core.advertising import Advertising, Settings
+from gary.core.access.trust.keys import KeyPair
 from gary.core.clock import Clock
-from gary.core.cluster import Cluster, NodeChange
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
-from gary.core.node_profile import Profile
-from gary.core.retained_data import RetainedData
-from gary.core.trust.keys import KeyPair
-from gary.identity import NodeId
+from gary.core.nodes.advertising import Advertising, Settings
+from gary.core.nodes.cluster import Cluster, NodeChange
+from gary.core.nodes.node_profile import Profile
+from gary.core.volumes.retained_data import RetainedData
+from gary.model.identity import NodeId
 from gary.spec import Mode
 from gossip import Status
 from tests.gary.core.trust.standings import standing_of

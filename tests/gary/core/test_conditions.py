@@ -15,7 +15,7 @@ from gary.core.host.conditions import (
     Conditions,
     MovePacer,
 )
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 
 FAULT = HostFault.DATA_UNWRITABLE
 

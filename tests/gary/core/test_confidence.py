@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.cluster import NodeChange
 from gary.core.deployments.scheduling.failover_delay import OBSERVERS_MIN, SINGLE_OBSERVER_S, FailureEvidence
 from gary.core.messaging.messages import CallForVolunteers, ContactAnswer, ContactQuery
+from gary.core.nodes.cluster import NodeChange
 from tests.gary.facts import NODES
 from tests.gary.members import Member, group
 

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.content.artifacts import variant_for
-from gary.core.content.peer_requests import Holding
-from gary.core.content.replication import share
 from gary.core.host.capabilities import Capabilities
+from gary.core.images.artifacts import variant_for
+from gary.core.images.peer_requests import Holding
+from gary.core.images.spare_copies import share
 from gary.spec import Origin, Pin, Variant
 
 

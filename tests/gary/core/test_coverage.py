@@ -9,20 +9,20 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gary.core.commands.mounts.coverage import Coverage, paths_to_judge, plan_coverage
-from gary.core.commands.mounts.path_owners import PathOwners
-from gary.core.commands.mounts.path_search import PathSearchResult
-from gary.core.deployments.data.data_mounts import is_replicated_path
+from gary.core.commands.volumes.mounts.coverage import Coverage, paths_to_judge, plan_coverage
+from gary.core.commands.volumes.mounts.path_owners import PathOwners
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.data_mounts import is_replicated_path
 from gary.core.host.host_policy import Policy
-from gary.core.path_search import PROJECT, HashedPath, SearchShared, trail
-from gary.errors import CommandError
-from gary.identity import Generation
-from gary.mounts.network_storage import is_on_network
-from gary.mounts.search import search
+from gary.core.volumes.path_search import PROJECT, HashedPath, SearchShared, trail
+from gary.model.errors import CommandError
+from gary.model.identity import Generation
 from gary.spec import Spec, SpecError, fingerprint, from_json, sharing, sources, to_json
 from gary.spec.host_data import is_within
 from gary.spec.replication_defaults import LABEL
+from gary.uploads.network_storage import is_on_network
+from gary.uploads.search import search
 from tests.gary.compose.test_replication import DEFAULT, FAILOVER, HEAL, HOLD, parse, service, settings
 
 TOP = {"replicate": True, "partition": "failover"}

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.commands.data_choice.copies import Findings, copies_of
-from gary.core.commands.data_choice.reports import Claim, Ordinary, Report
+from gary.core.commands.deploy.data_choice.copies import Findings, copies_of
+from gary.core.commands.deploy.data_choice.reports import Claim, Ordinary, Report
 from gary.core.io.project_requests import DataUsage
 
 

@@ -16,7 +16,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from typer.testing import CliRunner, Result
 
-from gary import operations as ops
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.core.commands.command import Command
@@ -36,11 +35,12 @@ from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_
 from gary.core.commands.doctor.requests import DIALS_MAX, Dials
 from gary.core.host.engines import EngineFacts
 from gary.core.io.io_requests import Dial, DiskFacts
-from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
-from gary.errors import CommandError
-from gary.host_faults import Condition
+from gary.daemon.host.host_diagnostics import dial, inspect_disk, resolved
+from gary.model.errors import CommandError
+from gary.model.host_faults import Condition
+from gary.protocol import operations as ops
 from gossip import Member, Status
-from gossip.member import Incarnation
+from gossip.membership.member import Incarnation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.core.task_host import TaskHost
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.commands.drill.checks import Outcome, failure_of
+from gary.core.commands.drills.checks import Outcome, failure_of
 
 
 @pytest.mark.parametrize(

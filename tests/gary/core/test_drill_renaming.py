@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.drill_data.renaming import RenamedParts, renamed_parts
+from gary.core.commands.drills.data.renaming import RenamedParts, renamed_parts
 from gary.core.drills.isolation import isolate
 from gary.spec import BackupPart, Mount, MountType, Partition, PartKind, Service, Spec
 from gary.spec.drills import Drill

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from gary.core.access.trust.keys import KeyPair
 from gary.core.boot import Boot
-from gary.core.stored.enrolment import Enrolment
-from gary.core.trust.keys import KeyPair
+from gary.core.storage.enrolment import Enrolment
 from gary.storage.base import DeleteRecord, PutRecord, Table
 from gossip import Peer
 from tests.gary.facts import B, C

@@ -6,10 +6,10 @@ from itertools import count
 
 import pytest
 
-from gary import reasons
 from gary.core.clock import Clock
 from gary.core.events import EventLog
 from gary.core.io.effects import Event, Notify
+from gary.model import reasons
 
 
 @pytest.mark.parametrize(

@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cli import failed_container_logs as shown
+from gary.cli.containers import failed_container_logs as shown
 from gary.cli.terminal import print_json
 from gary.core.clock import Clock
-from gary.core.failure_logs import LINES_MAX, SIZE_BYTES_MAX, Failures, Tail
+from gary.core.containers.failure_logs import LINES_MAX, SIZE_BYTES_MAX, Failures, Tail
 from gary.core.host.engines import Engines
 from gary.core.io.effects import Effect, Persist, ReadLogs, SetAlarm, StopLogs
-from gary.core.stored import stored_records
-from gary.core.stored.write_queue import WriteQueue
+from gary.core.storage import stored_records
+from gary.core.storage.write_queue import WriteQueue
 from gary.runtime.base import Container, ContainerState, Labels
 
 

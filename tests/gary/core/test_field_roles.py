@@ -3,8 +3,8 @@
 import typing
 from dataclasses import dataclass, fields, is_dataclass
 
-from gary.core.commands.field_roles import FIELD_ROLES, SETTING_ROLES, admin_values
-from gary.roles import Role
+from gary.core.commands.access.field_roles import FIELD_ROLES, SETTING_ROLES, admin_values
+from gary.model.roles import Role
 from gary.spec import Hook, Service, Spec
 from gary.spec.settings import SETTINGS
 

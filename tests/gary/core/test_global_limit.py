@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gary.core.commands.deploy.global_limit import MEMBERS_MAX, check_global_limit
 from gary.core.host.resources import AvailableResources
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.spec import Constraint, Mode, Service, Spec
 
 

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.deploy.deploy_warnings import failover_warnings
-from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
-from gary.core.commands.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
-from gary.core.commands.mounts.path_search import PathSearchResult
-from gary.core.deployments.data.initial_contents import with_versions
+from gary.core.commands.deploy.warnings import failover_warnings
+from gary.core.commands.volumes.mounts.carry_over import former_sources, with_host_paths
+from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
+from gary.core.deployments.volumes.initial_contents import with_versions
 from gary.core.host.resources import AvailableResources
-from gary.errors import CommandError
-from gary.identity import Claim, Generation
+from gary.model.errors import CommandError
+from gary.model.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
 
 MOUNT = Mount(MountType.BIND, "/srv/shop/db", "/db", beside="db", payload=Payload.of(b"1"), imprint="file:1")

@@ -5,10 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.io.directory_requests import Contents, Directory
-from gary.core.known_directories import Change, KnownDirectories, compare, key_of, record_of
-from gary.data.base import DataKind, DataMount
+from gary.core.volumes.known_directories import Change, KnownDirectories, compare, key_of, record_of
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
+from gary.volumes.base import DataKind, DataMount
 
 MOUNT = DataMount(DataKind.PATH, "/mnt/shop/db", "")
 BEFORE = Directory(Contents.FILLED, MOUNT.name, "/mnt/shop", "1")

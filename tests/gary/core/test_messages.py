@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.access.trust.keys import KeyPair
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import (
     Acceptance,
@@ -36,8 +37,7 @@ from gary.core.messaging.messages import (
     decode,
     encode,
 )
-from gary.core.node_profile import Profile, decode_profile, encode_profile
-from gary.core.trust.keys import KeyPair
+from gary.core.nodes.node_profile import Profile, decode_profile, encode_profile
 from gary.spec import Constraint, RuntimeName
 from tests.gary.facts import A, room
 

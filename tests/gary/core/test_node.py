@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from crdt import CorruptReplica
-from gary.core.advertising import Settings
+from gary.core.access.trust.keys import KeyPair
 from gary.core.boot import EPOCH_MAX, Boot
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.messaging.messages import Request, Response, decode, encode
 from gary.core.messaging.rpc import RequestServer
 from gary.core.node import Node
-from gary.core.trust.keys import KeyPair
+from gary.core.nodes.advertising import Settings
 from gary.storage.memory import MemoryStorage
 from gossip import SwimConfig
 from tests.gary.core.trust.standings import CLUSTER, founded

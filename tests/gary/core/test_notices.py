@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover.protocol import Record, Term
-from gary.core.failover.records import GroupEntry, Takeover, decode_entry, encode_entry
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.ledger import Ledger
+from gary.core.access.trust.ledger_entries import Receiver, Revocation, Root, grant_id, sign
 from gary.core.io.io_requests import DiskSpace
 from gary.core.notifications.host_alerts import of_disks
 from gary.core.notifications.notices import (
@@ -29,9 +30,8 @@ from gary.core.notifications.notices import (
     message_of,
     notice_of,
 )
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.ledger import Ledger
-from gary.core.trust.ledger_entries import Receiver, Revocation, Root, grant_id, sign
+from gary.core.replication.failover.protocol import Record, Term
+from gary.core.replication.failover.records import GroupEntry, Takeover, decode_entry, encode_entry
 
 NODE, GIB = "a" * 32, 1024**3
 SUBJECT = Subject(Kind.LOST, "", NODE)

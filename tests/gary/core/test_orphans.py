@@ -7,9 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from gary.core.clock import Clock
+from gary.core.containers.orphans import Orphans
 from gary.core.messaging.messages import OrphanQuery
-from gary.core.orphans import Orphans
-from gary.core.stored.tombstones import Tombstones
+from gary.core.storage.tombstones import Tombstones
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import A, B
 

@@ -16,8 +16,8 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import Access, HostUse, Policy, declined_kinds, host_use
 from gary.core.host.resources import AvailableResources
 from gary.core.messaging.messages import Offer, decode, encode
-from gary.daemon.host_access import check_links, policy_of
-from gary.errors import ConfigError
+from gary.daemon.access.host_access import check_links, policy_of
+from gary.model.errors import ConfigError
 from gary.runtime.errors import StartRefused
 from gary.spec import (
     Constraint,

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from gary.core.commands.replies import status_json
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import problems
-from gary.host_faults import HostFault
+from gary.core.deployments.status.problems import problems
+from gary.model.host_faults import HostFault
 from gary.spec import Port
 from tests.gary.core.test_views import TWO, report
 from tests.gary.facts import G1, NODES, A, B, C, promise, service, spec, state, view

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.stored.stored_records import (
+from gary.core.access.trust.state import RootSecret
+from gary.core.storage.stored_records import (
     put_cluster,
     put_epoch,
     put_ids,
@@ -31,7 +32,6 @@ from gary.core.stored.stored_records import (
     read_tls,
     read_tombstone,
 )
-from gary.core.trust.state import RootSecret
 from gary.storage.base import PutRecord, Table, Write
 from tests.gary.facts import A, B
 

@@ -22,8 +22,8 @@ from gary.core.messaging.rpc import (
     RequestServer,
     arguments_of,
 )
-from gary.errors import CommandError, ErrorCode, error_in
-from gary.identity import NodeId
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.model.identity import NodeId
 from tests.gary.facts import A, B
 
 

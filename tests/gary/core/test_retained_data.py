@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.deployments.documents.state import Home
-from gary.core.retained_data import RetainedData
+from gary.core.volumes.retained_data import RetainedData
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
 from tests.gary.facts import A, B

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from gary.core.commands.images.tags import ImageRequest, ImageSources, NextQuery, ResolvedImage, resolve_image
 from gary.core.host.capabilities import Capabilities
 from gary.core.io.io_requests import IoFailure
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service
 from simulations.content.images import make_image

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import operations as ops
 from gary.core.io.io_requests import InspectDisk, IoFailure
 from gary.core.messaging.messages import Cancel
 from gary.core.messaging.rpc import OPEN_MAX, TooManyRequests
 from gary.core.tasks import Cancelled, Future, TaskFailed, TimedOut
+from gary.protocol import operations as ops
 from tests.gary.core.task_host import TaskHost
 
 

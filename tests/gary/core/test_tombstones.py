@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.stored.tombstones import Tombstones
+from gary.core.storage.tombstones import Tombstones
 
 INSTANCES = st.lists(st.text(alphabet="0123456789abcdef", min_size=1, max_size=16))
 

@@ -10,8 +10,8 @@ import pytest
 from gary.core.commands.replies import status_json
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import DocumentMember, Home, PromiseState, Role
-from gary.core.deployments.health.problems import problems
-from gary.identity import NodeId
+from gary.core.deployments.status.problems import problems
+from gary.model.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName
 from tests.gary.facts import G1, G2, NODES, A, B, C, D, E, members, promise, service, spec, state, view

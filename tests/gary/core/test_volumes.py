@@ -6,15 +6,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
 
-from gary import operations as ops
 from gary.core.commands.command import Command
-from gary.core.commands.volumes import remove, slots_needing, volumes
+from gary.core.commands.volumes.volumes import remove, slots_needing, volumes
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Home, Move
 from gary.core.io.io_requests import ListVolumes, RemoveVolume, RequestIo, VolumesSeen
-from gary.core.retained_data import RetainedData
-from gary.core.volumes import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
-from gary.errors import ErrorCode
+from gary.core.volumes.retained_data import RetainedData
+from gary.core.volumes.volume_list import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
+from gary.model.errors import ErrorCode
+from gary.protocol import operations as ops
 from gary.runtime.base import Volume, VolumeLabels
 from gary.spec import Mount, MountType, Partition
 from tests.gary.core.task_host import TaskHost

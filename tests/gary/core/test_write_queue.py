@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.io.effects import Persist
-from gary.core.stored.write_queue import WriteQueue
-from gary.errors import StorageFailed
+from gary.core.storage.write_queue import WriteQueue
+from gary.model.errors import StorageFailed
 from gary.storage.base import PutRecord, Table
 from gary.storage.memory import MemoryStorage
 

@@ -7,9 +7,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from gary import operations as ops
-from gary.core.trust.state import RootSecret
-from gary.errors import CommandError
+from gary.core.access.trust.state import RootSecret
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from tests.gary.daemon.test_trust import alive, invite, name
 from tests.gary.real_agents import RealAgent
 

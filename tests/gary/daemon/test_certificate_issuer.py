@@ -26,8 +26,8 @@ from gary.core.io.certificate_requests import (
     decode_answer,
     encode,
 )
-from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
-from gary.daemon.certificates import answer
+from gary.daemon.access.certificate_issuer import CertificateIssuer, IssuerFailed
+from gary.daemon.access.certificates import answer
 
 NODE, OTHER = "a" * 32, "b" * 32
 NUMBER = (7).to_bytes(32, "big")

@@ -20,16 +20,16 @@ import pytest
 from gary.api.connections import Limits
 from gary.api.server import Api
 from gary.config import AgentConfig, ControlSocket, content_ports
-from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
+from gary.core.images.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
 from gary.core.io.io_requests import IoFailure
-from gary.daemon.content import HostContent
-from gary.errors import CommandError
+from gary.daemon.images.content import HostContent
+from gary.model.errors import CommandError
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin
 from gary.transfer.base import Source, Ticket
+from gary.transfer.images.upload import upload
 from gary.transfer.protocol import GREETING
 from gary.transfer.tunnel import open_tunnel
-from gary.transfer.upload import upload
 from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, credentials, until
 
 STORED = Presence(is_stored=True, stored_bytes=len(DATA))

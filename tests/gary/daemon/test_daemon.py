@@ -25,10 +25,10 @@ from gary.core.io.effects import Effect
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import MeasureLogs, RequestIo
 from gary.daemon.daemon import Daemon
-from gary.host_faults import Overload
+from gary.model.host_faults import Overload
 from gary.network.memory import MemoryNetwork, MemoryWire
-from gary.operations import NODES, Caller
-from gary.runtime import linux_processes
+from gary.protocol.operations import NODES, Caller
+from gary.runtime.linux import processes
 from gary.runtime.process import live_processes
 from gary.spec import Constraint, Port, RuntimeName, Service, Spec, to_json
 from gary.storage.sqlite import SqliteStorage
@@ -48,7 +48,7 @@ async def daemon(**settings: Any) -> AsyncIterator[Daemon]:
         finally:
             await started.close()
             for process in live_processes(config.processes_dir):
-                linux_processes.send(process, signal.SIGKILL)
+                processes.send(process, signal.SIGKILL)
 
 
 async def answer(started: Daemon, operation: str, arguments: dict[str, object]) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from gary.daemon.data_inspection import usage_of
+from gary.daemon.volumes.data_inspection import usage_of
 
 
 def test_a_new_file_system_and_a_missing_path_have_no_data(tmp_path):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from gary.core.host.host_policy import Policy
-from gary.daemon import host_access
+from gary.daemon.access import host_access
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType, Service, host_data
 from gary.spec.drills import Drill

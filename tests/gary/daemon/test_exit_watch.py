@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from gary.daemon.exit_watch import ExitWatch
-from gary.runtime.docker_api import event_of
+from gary.daemon.containers.exit_watch import ExitWatch
+from gary.runtime.docker.api import event_of
 
 
 @dataclass

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from gary.config import AgentConfig
-from gary.core.content.io_requests import GuardFiles, PrepareMounts
 from gary.core.host.host_policy import Policy
-from gary.daemon import mounted_file_watch
-from gary.daemon.mounts import Files
-from gary.mounts.archives import remove
+from gary.core.images.io_requests import GuardFiles, PrepareMounts
+from gary.daemon.uploads import mounted_file_watch
+from gary.daemon.uploads.mounts import Files
 from gary.runtime.memory import MemoryRuntime
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+from gary.uploads.archives import remove
 from tests.gary.mounts.test_preparing import SECRET, TREE
 
 SERVICE = Service(

@@ -7,10 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary.config import AgentConfig
-from gary.core.content.io_requests import PrepareMounts
 from gary.core.host.host_policy import Policy
+from gary.core.images.io_requests import PrepareMounts
 from gary.core.io.io_requests import IoFailure
-from gary.daemon.mounts import Files
+from gary.daemon.uploads.mounts import Files
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import MemoryRuntime
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service

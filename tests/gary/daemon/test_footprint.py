@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gary.python_subprocess import SMALL_CODE
+from gary.system.python_subprocess import SMALL_CODE
 
 pytestmark = pytest.mark.long
 
@@ -51,14 +51,16 @@ class Process(NamedTuple):
 AGENT = """
 import gary.daemon.launch
 gary.daemon.launch.load()
-import gossip.nng, gary.runtime.docker, gary.network.linux, gary.daemon.network_repairs, gary.daemon.image_cleanup
-import gary.core.replication.group, gary.daemon.live_host, gary.daemon.fence
-import gary.core.commands.deployments, gary.core.commands.status
+import gossip.nng, gary.runtime.docker.runtime, gary.network.linux, gary.daemon.networks.network_repairs, gary.daemon.images.image_cleanup
+import gary.core.replication.group, gary.daemon.replication.live_host, gary.daemon.replication.fence
+import gary.core.commands.deploy.deployments, gary.core.commands.status.status
 """
 PROCESSES = {
     "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 39.4, 677, ("cryptography", "gary.transfer.server")),
     "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.7, 69, ("asyncio", "gary.spec")),
-    "socket": Process("hashlib, socket", "import gary.cluster_socket.process", 3.1, 8, ("dataclasses", "email", "ssl")),
+    "socket": Process(
+        "hashlib, socket", "import gary.network.cluster_socket.process", 3.1, 8, ("dataclasses", "email", "ssl")
+    ),
     "dns": Process("socket", "import gary.network.dns.process", 0.2, 12, ("re", "typing")),
 }
 

@@ -16,13 +16,13 @@ import pytest
 
 from gary.config import AgentConfig
 from gary.core.host.host_policy import HostUse, Policy
-from gary.daemon import engine_sockets
-from gary.daemon.host_access import StartGuard, check_links, policy_of
-from gary.mounts.directories import MountDirs
+from gary.daemon.access import engine_sockets
+from gary.daemon.access.host_access import StartGuard, check_links, policy_of
 from gary.runtime.base import Labels, StartRequest, Volume
 from gary.runtime.errors import StartRefused
 from gary.runtime.memory import MemoryRuntime
 from gary.spec import Mount, MountType, Port, Service
+from gary.uploads.directories import MountDirs
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ import time
 from functools import partial
 from types import SimpleNamespace
 
+from gary.daemon.containers.listings import Listings
+from gary.daemon.containers.start_limiter import StartLimiter
 from gary.daemon.input_queue import INPUTS_MAX, SIZE_BYTES_MAX, TURN_S, InputQueue
-from gary.daemon.listings import Listings
-from gary.daemon.start_limiter import StartLimiter
 
 
 async def drained(queue):

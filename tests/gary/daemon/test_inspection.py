@@ -2,7 +2,7 @@
 
 import socket
 
-from gary.daemon.host_diagnostics import dial
+from gary.daemon.host.host_diagnostics import dial
 from gossip.transport import REFUSED
 
 

@@ -20,15 +20,15 @@ from gary.core.io.address_requests import ReleaseAddress
 from gary.core.io.base import IoRequest
 from gary.core.io.certificate_requests import IssuerRequest
 from gary.core.io.io_requests import InstallCredentials, IoFailure, RemoveVolume
-from gary.daemon.cluster_sockets import HostSockets
-from gary.daemon.connections import HostConnections
-from gary.daemon.content import HostContent
-from gary.daemon.data import HostData
+from gary.daemon.access.connections import HostConnections
+from gary.daemon.containers.resources import HostResources
+from gary.daemon.data_handlers import HostData
+from gary.daemon.images.content import HostContent
 from gary.daemon.io_handlers import HANDLERS, IoHandlers
-from gary.daemon.mounts import Files
-from gary.daemon.networks import HostNetworks
-from gary.daemon.resources import HostResources
-from gary.runtime.docker import DockerRuntime
+from gary.daemon.networks.cluster_sockets import HostSockets
+from gary.daemon.networks.private_networks import HostNetworks
+from gary.daemon.uploads.mounts import Files
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import EngineUnavailable
 from gossip import Transport
 

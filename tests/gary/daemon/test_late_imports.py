@@ -58,5 +58,5 @@ def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
         agent.metrics()
         result = list(sys.modules)
     """)
-    assert "gary.core.commands.status" in loaded
+    assert "gary.core.commands.status.status" in loaded
     assert UNUSED & set(loaded) == set()

@@ -1,7 +1,7 @@
 import asyncio
 import os
 
-from gary.daemon.network_requirements import wait_until_installed
+from gary.daemon.networks.network_requirements import wait_until_installed
 
 
 class Network:

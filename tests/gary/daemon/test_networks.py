@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 
 from gary.core.io.io_requests import ApplyNetwork, IoFailure, ListRoutes, WatchPaths
-from gary.daemon.networks import PREPARED_MAX, HostNetworks
-from gary.daemon.peer_addresses import Endpoints
+from gary.daemon.networks.peer_addresses import Endpoints
+from gary.daemon.networks.private_networks import PREPARED_MAX, HostNetworks
 from gary.network.base import Client, HostNetwork, Peer, Taken, Wanted
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.network.testing import SHOP, network, part
-from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker.runtime import DockerRuntime
 
 
 def peer(endpoint: str) -> Peer:

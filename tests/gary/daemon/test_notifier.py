@@ -10,8 +10,8 @@ import pytest
 
 from gary.core.io.io_requests import IoFailure
 from gary.core.notifications.io_requests import CheckUrl, MeasureDisks, Message, SendMessage
-from gary.daemon import notifier
-from gary.daemon.notifications import Notifications
+from gary.daemon.notifications import notifier
+from gary.daemon.notifications.delivery import Notifications
 from tests.inboxes import mail_server, webhook
 
 pytestmark = pytest.mark.filterwarnings("ignore:.imghdr. is deprecated:DeprecationWarning")  # Apprise imports it.

@@ -8,18 +8,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary import engine
-from gary.daemon import host_watch, memory_watch, slow_checks
+from gary import docker_client
+from gary.daemon.containers import memory_watch
+from gary.daemon.host import host_watch, slow_checks
 from gary.daemon.loop_stalls import LoopStalls
-from gary.data.snapshots import WriteCheck
-from gary.host_faults import HostFault, Overload
-from gary.runtime.docker import DockerRuntime
-from gary.runtime.host_memory import MemoryPressure, available_now, host_memory, memory_pressure
+from gary.model.host_faults import HostFault, Overload
+from gary.runtime.docker.runtime import DockerRuntime
+from gary.runtime.linux.host_memory import MemoryPressure, available_now, host_memory, memory_pressure
+from gary.volumes.replication.snapshots import WriteCheck
 
 CHILDREN = """
 import asyncio, subprocess
 from pathlib import Path
-from gary.child_processes import start_module
+from gary.system.child_processes import start_module
 from gary.daemon.own_memory import OwnMemory
 from gary.runtime.process_commands import program_of
 from gary.spec import Service
@@ -117,7 +118,7 @@ async def test_the_disk_of_the_systems_containerd_is_checked_if_docker_uses_it(
     monkeypatch, tmp_path, inside, is_checked
 ):
     (tmp_path / inside).mkdir(parents=True)
-    monkeypatch.setattr(engine, "SYSTEM_CONTAINERD", other_disk := Path("/dev/shm"))
+    monkeypatch.setattr(docker_client, "SYSTEM_CONTAINERD", other_disk := Path("/dev/shm"))
     monkeypatch.setattr(host_watch, "write_error", lambda directory: "it is full" * (directory == other_disk))
     runtime, reports = SimpleNamespace(data_root=str(tmp_path)), []
     async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:

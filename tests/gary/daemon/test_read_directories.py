@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.directory_requests import Contents
-from gary.daemon import read_directories
-from gary.daemon.read_directories import IMAGE_FILES_MAX, is_from_image, read_directory
+from gary.daemon.volumes import read_directories
+from gary.daemon.volumes.read_directories import IMAGE_FILES_MAX, is_from_image, read_directory
 
 
 @pytest.fixture

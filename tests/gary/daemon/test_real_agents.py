@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import UnixConnection
-from gary.core.trust import tokens
-from gary.core.trust.state import RootSecret
+from gary.cli.connection.client import UnixConnection
+from gary.core.access.trust import tokens
+from gary.core.access.trust.state import RootSecret
+from gary.protocol import operations as ops
 from tests.gary import secrets
 from tests.gary.real_agents import RealAgent
 from tests.routes import ROUTES
@@ -182,7 +182,7 @@ def test_no_secret_leaks_outside_the_state_directories(observed: Observations) -
     assert (len(tls_keys), len(roots)) == (2, 3), "each agent starts with its own root, and then they share a new one"
     assert {"GET /metrics on one", "GET /v1/events on two"} <= observed.places.keys()
     assert any(place.startswith("cmdline of") for place in observed.places)
-    assert any(b"gary.daemon.certificates" in content for content in observed.places.values()), (
+    assert any(b"gary.daemon.access.certificates" in content for content in observed.places.values()), (
         "child processes must be watched too"
     )
     secrets.assert_unseen(observed.secrets, observed.places)

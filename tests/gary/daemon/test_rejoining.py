@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gary import operations as ops
+from gary.protocol import operations as ops
 from tests.engines.agents import fake_time_library
 from tests.engines.requirement import require_other_clocks
 from tests.gary.real_agents import RealAgent

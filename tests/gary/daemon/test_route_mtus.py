@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.daemon.route_mtus import route_limit, with_route_limits
+from gary.daemon.networks.route_mtus import route_limit, with_route_limits
 from gary.network.base import Peer
 from tests.engines.namespaces import Machine
 from tests.engines.outside import in_namespace

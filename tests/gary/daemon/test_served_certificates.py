@@ -18,9 +18,9 @@ from hypothesis import strategies as st
 
 from gary.core.io.https_requests import ReadServedCertificates, ServedCertificate
 from gary.core.io.io_requests import IoFailure
-from gary.daemon.served_certificates import ServedCertificates
-from gary.daemon.x509_fields import parse_certificate
-from gary.utc_times import utc_minute
+from gary.daemon.access.x509_fields import parse_certificate
+from gary.daemon.networks.served_certificates import ServedCertificates
+from gary.text.utc_times import utc_minute
 from tests.engines.requirement import proxy_tools
 
 KEY = ec.derive_private_key(1, ec.SECP256R1())

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import Client
+from gary.cli.connection.client import Client
+from gary.protocol import operations as ops
 from tests.gary.real_agents import RealAgent
 
 pytestmark = pytest.mark.long

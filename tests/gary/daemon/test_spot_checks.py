@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary.daemon.engine_watch import EngineWatch
+from gary.daemon.containers.engine_watch import EngineWatch
 from gary.runtime.base import ContainerState
 from gary.runtime.errors import EngineUnavailable
 

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
-from gary.cli.client import UnixConnection
-from gary.core.stored.stored_records import put_peer, put_present_at
-from gary.core.trust.tokens import read
-from gary.errors import CommandError
+from gary.cli.connection.client import UnixConnection
+from gary.core.access.trust.tokens import read
+from gary.core.storage.stored_records import put_peer, put_present_at
+from gary.model.errors import CommandError
+from gary.protocol import operations as ops
 from gary.storage.sqlite import SqliteStorage
 from tests.gary.real_agents import WAIT_S, RealAgent
 

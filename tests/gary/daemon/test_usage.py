@@ -3,9 +3,9 @@
 import os
 from pathlib import Path
 
-from gary.daemon import usage
+from gary.daemon.containers import usage
 from gary.runtime.base import Usage
-from gary.runtime.host_memory import HostMemory
+from gary.runtime.linux.host_memory import HostMemory
 
 
 class Runtime:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from gary.daemon import image_growth
-from gary.data import image_sizes
+from gary.daemon.replication import disk_image_growth
+from gary.volumes.replication import disk_image_sizes
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import Host, host
 from tests.gary.data.stores import StoreHost, store_host
@@ -48,9 +48,9 @@ async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
 
 @pytest.fixture(autouse=True)
 def images_grow_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_growth, "EVERY_S", 3600.0)
+    monkeypatch.setattr(disk_image_growth, "EVERY_S", 3600.0)
 
 
 @pytest.fixture
 def small_images(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_sizes, "LIVE_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(disk_image_sizes, "LIVE_HEADROOM_BYTES", 0)

@@ -11,8 +11,8 @@ from typing import Any
 
 from gary.core.io.backup_requests import Access, ListSnapshots, Reading, RestoreData, SaveData
 from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost
-from gary.data.store_directory import DATA
 from gary.spec.repositories import repository
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import COPY, VOLUME, described, host, shell
 from tests.gary.data.stores import store_host
 from tests.gary.transfer.workers import APP

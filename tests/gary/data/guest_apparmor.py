@@ -9,8 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from gary.data import image_sizes
-from gary.data.errors import DataError
+from gary.volumes.errors import DataError
+from gary.volumes.replication import disk_image_sizes
 from tests.gary.data import features
 from tests.gary.data.hosts import write
 
@@ -53,7 +53,7 @@ def _check_inside_profile() -> str:
 
 if __name__ == "__main__":
     # The images are in the guest's memory.
-    image_sizes.LIVE_HEADROOM_BYTES = 64 * 2**20
+    disk_image_sizes.LIVE_HEADROOM_BYTES = 64 * 2**20
     subprocess.run(["modprobe", "--all", "loop", "btrfs"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/mnt"], check=True)
     without_profile = _others()

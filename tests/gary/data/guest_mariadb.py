@@ -7,7 +7,7 @@ import sys
 import time
 from pathlib import Path
 
-from gary.data import ageing
+from gary.volumes.replication import ageing
 
 LOAD_S = 25.0
 _ROOT = Path("/run/maria")

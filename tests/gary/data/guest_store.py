@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from gary.data import image_sizes
-from gary.data.store_directory import DATA
+from gary.volumes.replication import disk_image_sizes
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import StoreHost, store_host
 
@@ -76,6 +76,6 @@ async def _serve(shared: Path) -> None:
 
 if __name__ == "__main__":
     # The image is in the guest's memory.
-    image_sizes.LIVE_HEADROOM_BYTES = 64 * 2**20
+    disk_image_sizes.LIVE_HEADROOM_BYTES = 64 * 2**20
     subprocess.run(["modprobe", "--all", "loop", "btrfs"], check=True)
     asyncio.run(_serve(Path(sys.argv[1])))

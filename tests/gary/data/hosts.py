@@ -20,16 +20,16 @@ from gary.config import AgentConfig
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import CopyData, DataOwner, FindData, OfferData, PrepareCopy, SwitchToCopy
 from gary.core.io.io_requests import IoFailure
-from gary.daemon.content import HostContent
-from gary.daemon.data import HostData
-from gary.daemon.host_access import policy_of
-from gary.daemon.mounts import Files
-from gary.data.base import DataKind, DataMount, FoundData
+from gary.daemon.access.host_access import policy_of
+from gary.daemon.data_handlers import HostData
+from gary.daemon.images.content import HostContent
+from gary.daemon.uploads.mounts import Files
 from gary.runtime.base import Labels
-from gary.runtime.docker import DockerRuntime
-from gary.runtime.docker_api import engine_labels
+from gary.runtime.docker.api import engine_labels
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.spec import Mount, Service
 from gary.transfer.base import Source
+from gary.volumes.base import DataKind, DataMount, FoundData
 from tests.gary.daemon.handlers import handlers_with
 from tests.gary.transfer.workers import APP, credentials
 

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gary.core.io.snapshot_requests import ExportData, ImportData, anonymous_volumes_of
-from gary.data import paths
-from gary.data.base import DataMount
-from gary.data.live_data import LiveData
-from gary.data.snapshots import ReplicatedMounts
-from gary.data.store_directory import DATA
 from gary.runtime.base import StartRequest
+from gary.volumes import paths
+from gary.volumes.base import DataMount
+from gary.volumes.replication.live_data import LiveData
+from gary.volumes.replication.snapshots import ReplicatedMounts
+from gary.volumes.replication.store_directory import DATA
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import SLOT, VOLUME, Host, shell
 from tests.gary.data.stores import STORE

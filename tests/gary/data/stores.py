@@ -20,14 +20,14 @@ from gary.core.io.snapshot_requests import (
     SnapshotRequest,
     TakeSnapshot,
 )
-from gary.daemon.content import HostContent
-from gary.daemon.data import HostData
-from gary.daemon.mounts import Files
-from gary.data import paths
-from gary.data.snapshots import ScrubCursor, ScrubStep, Store
-from gary.data.store_directory import DATA, StoreDirectory
-from gary.data.store_disks import IMAGE
+from gary.daemon.data_handlers import HostData
+from gary.daemon.images.content import HostContent
+from gary.daemon.uploads.mounts import Files
 from gary.transfer.base import Source
+from gary.volumes import paths
+from gary.volumes.replication.snapshots import ScrubCursor, ScrubStep, Store
+from gary.volumes.replication.store_directory import DATA, StoreDirectory
+from gary.volumes.replication.store_disks import IMAGE
 from tests.engines.loop_devices import damage_image
 from tests.engines.requirement import require_btrfs
 from tests.gary.daemon.handlers import handlers_with

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.snapshot_requests import DeleteSnapshots, TakeSnapshot, WatchStore
-from gary.data import ageing, btrfs
-from gary.data.store_directory import DATA
-from gary.filesystem import closing_descriptor
+from gary.system.filesystem import closing_descriptor
+from gary.volumes.replication import ageing, btrfs
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
 

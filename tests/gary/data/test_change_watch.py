@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.io.snapshot_requests import CheckStore, DeleteSnapshots, StartFromSnapshot, WatchStore
-from gary.data.store_directory import DATA
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
 

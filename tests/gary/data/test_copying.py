@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.content.io_requests import Keep, RevokeTickets
+from gary.core.images.io_requests import Keep, RevokeTickets
 from gary.core.io.data_requests import CopyData, CountCopied, KeepCopies, SwitchToCopy
-from gary.data import paths, rsync
-from gary.data.base import FoundData
-from gary.data.rsync import Comparison, Speedup
+from gary.volumes import paths, rsync
+from gary.volumes.base import FoundData
+from gary.volumes.rsync import Comparison, Speedup
 from tests.engines.gates import gate
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, path_mount, rsync_processes, shell, small_disk, write
 from tests.gary.transfer.workers import APP

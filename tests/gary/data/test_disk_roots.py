@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from gary.core.io.snapshot_requests import DiscardLiveData, ReserveSpace
-from gary.data.base import FoundData
+from gary.volumes.base import FoundData
 from tests.gary.data.hosts import Host, path_mount, shell, small_disk, write
 from tests.gary.data.live import exporting, importing, live_path, removing_images
 from tests.gary.data.stores import STORE

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
-from gary.data import store_disks
-from gary.data.base import FoundData
 from gary.spec import Mount, MountType
+from gary.volumes.base import FoundData
+from gary.volumes.replication import store_disks
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, path_mount, shell, write
 

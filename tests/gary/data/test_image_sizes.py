@@ -7,8 +7,8 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.data.image_sizes import ImageUsage, Sizes, wanted_sizes
-from gary.data.snapshots import IMAGE_BYTES_MIN, MIB
+from gary.volumes.replication.disk_image_sizes import ImageUsage, Sizes, wanted_sizes
+from gary.volumes.replication.snapshots import IMAGE_BYTES_MIN, MIB
 
 SIZES = st.one_of(st.integers(0, 600), st.integers(0, 40_000)).map(lambda size: size * MIB)
 

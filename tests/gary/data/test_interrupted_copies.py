@@ -14,11 +14,11 @@ import pytest
 
 from gary.core.io.data_requests import CopyData
 from gary.core.io.snapshot_requests import PullSnapshot, RemoveStore
-from gary.daemon import snapshot_host
-from gary.data.store_directory import DATA
+from gary.daemon.replication import snapshot_host
 from gary.transfer.base import Interruption, Source
 from gary.transfer.ipc import Admit, SnapshotOffer
 from gary.transfer.protocol import READ_TIMEOUT_S
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, shell
 from tests.gary.data.stores import STORE, StoreHost
 from tests.gary.data.test_copying import prepared, until

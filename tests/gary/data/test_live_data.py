@@ -14,17 +14,17 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.content.io_requests import PrepareMounts
+from gary.core.images.io_requests import PrepareMounts
 from gary.core.io.data_requests import ALL_SLOTS, FindData, KeepCopies
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
-from gary.data import paths
-from gary.data.base import DataMount, FoundData
-from gary.data.live_data import covers
-from gary.data.snapshots import HeldSnapshot
-from gary.mounts.content_hashes import content_hash_of
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType, Payload
+from gary.uploads.content_hashes import content_hash_of
+from gary.volumes import paths
+from gary.volumes.base import DataMount, FoundData
+from gary.volumes.replication.live_data import covers
+from gary.volumes.replication.snapshots import HeldSnapshot
 from tests.gary.data.hosts import ANONYMOUS, VOLUME, Host, described, path_mount, shell, small_disk, write
 from tests.gary.data.live import exporting, importing, live_path, removing_images, starting
 from tests.gary.data.stores import STORE

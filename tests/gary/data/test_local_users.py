@@ -13,8 +13,8 @@ import pytest
 
 from gary.core.io.data_requests import KeepCopies
 from gary.core.io.snapshot_requests import TakeSnapshot
-from gary.data.base import FoundData
-from gary.data.errors import DataError
+from gary.volumes.base import FoundData
+from gary.volumes.errors import DataError
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, path_mount, shell, small_disk, write
 from tests.gary.data.live import exporting, importing, live_path, removing_images
 from tests.gary.data.stores import STORE

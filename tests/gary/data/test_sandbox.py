@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from gary.data.errors import DataError
-from gary.data.paths import opened
-from gary.data.sandbox import Bind, Sandbox, kill
+from gary.volumes.errors import DataError
+from gary.volumes.paths import opened
+from gary.volumes.sandbox import Bind, Sandbox, kill
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import write
 

@@ -11,10 +11,10 @@ import pytest
 from gary.core.io.backup_requests import Access, ListSnapshots
 from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost, FindData
 from gary.core.io.snapshot_requests import OpenStore, ReserveSpace
-from gary.data.errors import DataError
-from gary.data.sandbox import Sandbox, find_program
-from gary.data.sandbox_check import check_copying, check_receiving
 from gary.spec.repositories import repository
+from gary.volumes.errors import DataError
+from gary.volumes.sandbox import Sandbox, find_program
+from gary.volumes.sandbox_check import check_copying, check_receiving
 from tests.engines.requirement import require_btrfs, require_c_compiler, require_copying, require_programs
 from tests.gary.data import features
 from tests.gary.data.hosts import COPY, VOLUME, Host, write

@@ -15,9 +15,9 @@ from gary.core.io.snapshot_requests import (
     ScrubSnapshot,
     StartFromSnapshot,
 )
-from gary.data.snapshots import LIVE, ScrubCursor
-from gary.data.store_directory import DATA
-from gary.data.store_disks import MIB
+from gary.volumes.replication.snapshots import LIVE, ScrubCursor
+from gary.volumes.replication.store_directory import DATA
+from gary.volumes.replication.store_disks import MIB
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
 

@@ -8,7 +8,7 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.data.send_stream import with_holes
+from gary.volumes.replication.send_stream import with_holes
 
 HEADER = b"btrfs-stream\0\2\0\0\0"
 WRITES = st.lists(st.tuples(st.sampled_from([b"a", b"b"]), st.integers(0, 1), st.sampled_from([b"\0\0", b"\0x"])))

@@ -19,11 +19,11 @@ import pytest
 
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot, WatchStore
-from gary.data import btrfs
-from gary.data.read_ahead import read_changes_ahead
-from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending, reading
-from gary.data.store_disks import ImageDisk
 from gary.transfer.base import Interruption
+from gary.volumes.replication import btrfs
+from gary.volumes.replication.read_ahead import read_changes_ahead
+from gary.volumes.replication.store_directory import DATA, SnapshotRecord, copy_for_sending, reading
+from gary.volumes.replication.store_disks import ImageDisk
 from tests.benchmarks.measuring import wait_until
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
@@ -145,7 +145,7 @@ async def test_a_snapshot_is_not_sent_directly_while_a_backup_reads_it(home: Sto
 async def test_an_increment_that_is_larger_than_expected_arrives_too(
     home: StoreHost, holder: StoreHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gary.daemon.snapshot_host.SMALL_BYTES_MAX", 2**40)
+    monkeypatch.setattr("gary.daemon.replication.snapshot_host.SMALL_BYTES_MAX", 2**40)
     data = await home.create_live()
     await home.take("1")
     await holder.pull(home, "1")
@@ -341,7 +341,7 @@ async def test_a_pull_makes_room_for_its_size_and_fails_cleanly_without_room(
     shell(data, "head -c 300M /dev/urandom > file")
     taken = await home.take("1")
     with monkeypatch.context() as patch:
-        patch.setattr("gary.daemon.snapshot_host._GROW_S", 600.0)
+        patch.setattr("gary.daemon.replication.snapshot_host._GROW_S", 600.0)
         assert "the disk is full" in await holder.refusal(await home.offer("1"))
         assert await holder.names() == []
         await holder.ask(await home.offer("1", size_bytes=taken.size_bytes))

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from gary.core.io.data_requests import KeepCopies, SwitchToCopy
-from gary.data import paths
-from gary.data.base import FoundData
-from gary.data.errors import DataError
 from gary.spec import Mount, MountType
+from gary.volumes import paths
+from gary.volumes.base import FoundData
+from gary.volumes.errors import DataError
 from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, path_mount, shell, small_disk, write
 
 pytestmark = pytest.mark.long
@@ -189,12 +189,12 @@ async def test_the_other_mounts_of_the_services_must_exist(target: Host, fields:
 def test_an_agent_without_copies_does_not_load_the_code_for_them(tmp_path: Path) -> None:
     code = f"""if True:
         import asyncio, pathlib, sys
-        from gary.daemon import daemon, data
+        from gary.daemon import daemon, data_handlers as data
         host = data.HostData(data.AgentConfig(pathlib.Path({str(tmp_path)!r})), {{}}, None, None, None)
         assert asyncio.run(host.keep_copies(data.KeepCopies(frozenset()))) is None
-        print(sorted(name for name in sys.modules if name.startswith(("gary.data.", "gary.daemon.data_"))))"""
+        print(sorted(name for name in sys.modules if name.startswith(("gary.volumes.", "gary.daemon.volumes.data_"))))"""
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
-    assert loaded == "['gary.data.base', 'gary.data.snapshots']\n"
+    assert loaded == "['gary.volumes.base', 'gary.volumes.replication', 'gary.volumes.replication.snapshots']\n"
 
 
 async def test_a_stage_that_other_users_can_enter_is_not_used(target: Host) -> None:

@@ -21,12 +21,13 @@ from gary.core.io.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
-from gary.daemon import image_growth, image_shrinking
-from gary.data import btrfs, image_file, paths
-from gary.data.sandbox import find_program
-from gary.data.snapshots import IMAGE_BYTES_MIN, WriteCheck
-from gary.data.store_directory import DATA
-from gary.data.store_disks import IMAGE, MIB, free_bytes, sector_bytes
+from gary.daemon.replication import disk_image_growth, disk_image_shrinking
+from gary.volumes import paths
+from gary.volumes.replication import btrfs, disk_image_file
+from gary.volumes.replication.snapshots import IMAGE_BYTES_MIN, WriteCheck
+from gary.volumes.replication.store_directory import DATA
+from gary.volumes.replication.store_disks import IMAGE, MIB, free_bytes, sector_bytes
+from gary.volumes.sandbox import find_program
 from tests.benchmarks.measuring import wait_until
 from tests.engines.disks import FAIL_A_COMMIT, fill, write_metadata_until_it_fails
 from tests.engines.requirement import require_btrfs
@@ -160,7 +161,7 @@ async def test_an_image_that_a_full_host_has_made_read_only_waits_for_space_with
 async def test_the_tail_follows_the_hosts_free_space_without_a_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(image_growth, "EVERY_S", 0.1)
+    monkeypatch.setattr(disk_image_growth, "EVERY_S", 0.1)
     async with host_with_disk(tmp_path, 4000) as (host, disk):
         data = await host.create_live()
         await host.ask(OpenStore(STORE))
@@ -174,7 +175,7 @@ async def test_the_tail_follows_the_hosts_free_space_without_a_request(
 async def test_an_image_gives_back_the_space_of_deleted_data(
     tmp_path: Path, holder: StoreHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(image_shrinking, "EVERY_S", 0.2)
+    monkeypatch.setattr(disk_image_shrinking, "EVERY_S", 0.2)
     async with host_with_disk(tmp_path, 20_000) as (host, _):
         data = await host.create_live()
         for name in ("first", "second"):
@@ -204,7 +205,7 @@ async def test_an_image_gives_back_the_space_of_deleted_data(
 async def test_a_large_image_of_an_older_release_shrinks_while_its_files_are_open(
     home: StoreHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(image_shrinking, "EVERY_S", 0.2)
+    monkeypatch.setattr(disk_image_shrinking, "EVERY_S", 0.2)
     data = await home.create_live()
     await home.restart()
     grow = f"fallocate -l 4G {IMAGE}; losetup -c $(findmnt -nvo SOURCE groups); btrfs -q filesystem resize max groups"
@@ -303,7 +304,7 @@ async def test_where_fallocate_reserves_nothing_the_hosts_free_space_counts(
 ) -> None:
     require_btrfs()
     monkeypatch.setattr(os, "posix_fallocate", lambda file, start, size: os.ftruncate(file, start + size))  # As on ZFS.
-    monkeypatch.setattr(image_file, "fallocate", lambda *_: None)
+    monkeypatch.setattr(disk_image_file, "fallocate", lambda *_: None)
     with small_disk(tmp_path / "disk", 400) as disk:
         async with store_host(disk / "state") as host:
             await host.create_live()

@@ -23,12 +23,13 @@ from gary.core.io.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
-from gary.daemon import slow_checks, snapshot_host
-from gary.data import btrfs
-from gary.data.errors import DataError
-from gary.data.snapshots import WriteCheck
-from gary.data.store_directory import DATA
-from gary.data.store_disks import IMAGE, MIB, free_bytes
+from gary.daemon.host import slow_checks
+from gary.daemon.replication import snapshot_host
+from gary.volumes.errors import DataError
+from gary.volumes.replication import btrfs
+from gary.volumes.replication.snapshots import WriteCheck
+from gary.volumes.replication.store_directory import DATA
+from gary.volumes.replication.store_disks import IMAGE, MIB, free_bytes
 from tests.engines.disks import fill
 from tests.engines.loop_devices import losing_writes
 from tests.engines.requirement import require_btrfs

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.data_requests import GroupNames, KeepVolumeNames
-from gary.daemon import volume_names
-from gary.data.base import FoundData
+from gary.daemon.replication import volume_names
 from gary.spec import Mount, MountType
+from gary.volumes.base import FoundData
 from tests.gary.data.hosts import VOLUME, Host, write
 from tests.gary.data.live import importing, live_path, removing_images
 from tests.gary.data.stores import STORE

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore
-from gary.data import paths, store_disks
-from gary.data.store_directory import DATA
+from gary.volumes import paths
+from gary.volumes.replication import store_disks
+from gary.volumes.replication.store_directory import DATA
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from gary import syscalls
-from gary.cli.mounts.tar_archives import packed, survey
-from gary.mounts import archives, content_hashes
-from gary.mounts.archives import FLUSHED_SINGLY_MAX, unpack
-from gary.mounts.content_hashes import content_hash_of
+from gary.cli.uploads.tar_archives import packed, survey
 from gary.spec.host_data import TREE, UNKNOWN
+from gary.system import syscalls
+from gary.uploads import archives, content_hashes
+from gary.uploads.archives import FLUSHED_SINGLY_MAX, unpack
+from gary.uploads.content_hashes import content_hash_of
 
 
 def filled(directory: Path, count: int) -> Path:

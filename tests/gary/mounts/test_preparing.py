@@ -15,16 +15,16 @@ from typing import Any
 import pytest
 
 from gary.core.host.host_policy import Policy
-from gary.daemon.host_access import check_links
-from gary.mounts.archives import remove
-from gary.mounts.content_hashes import content_hash_of
-from gary.mounts.directories import MountDirs
-from gary.mounts.errors import MountError
-from gary.mounts.write_secrets_and_files import HostFiles
+from gary.daemon.access.host_access import check_links
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 from gary.spec.host_data import FILE, UNKNOWN
-from gary.transfer.blob_store import Store
+from gary.transfer.images.blob_store import Store
+from gary.uploads.archives import remove
+from gary.uploads.content_hashes import content_hash_of
+from gary.uploads.directories import MountDirs
+from gary.uploads.errors import MountError
+from gary.uploads.write_secrets_and_files import HostFiles
 
 Entry = tuple[tarfile.TarInfo, bytes]
 SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"sesame"))

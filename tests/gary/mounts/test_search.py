@@ -7,10 +7,10 @@ import shutil
 from pathlib import Path
 
 from gary.core.host.host_policy import Policy
-from gary.core.path_search import HIDDEN, HashedPath, Search, trail
-from gary.mounts.content_hashes import content_hash_of
-from gary.mounts.search import search
+from gary.core.volumes.path_search import HIDDEN, HashedPath, Search, trail
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
+from gary.uploads.content_hashes import content_hash_of
+from gary.uploads.search import search
 
 
 def found(path: Path, policy: Policy | None = None, size_bytes_max: int = 100) -> str:

@@ -23,7 +23,7 @@ def encoded(value: Any) -> str:
 
 def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
     """Return a handler without a transport or an engine. The import is slow, and few tests need it."""
-    from gary.daemon.networks import HostNetworks
+    from gary.daemon.networks.private_networks import HostNetworks
     from tests.gary.daemon.handlers import handlers_with
 
     return handlers_with(networks=HostNetworks(Path("/run", settings.namespace), {}, network))

@@ -16,7 +16,7 @@ from bisect import bisect
 from pathlib import Path
 
 from gary.core.io.fence_requests import ActivateLease, PrepareLease
-from gary.daemon.fence import Fences
+from gary.daemon.replication.fence import Fences
 from gary.network.namespace import Namespace
 from gary.network.system_tools import ip
 

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.network.base import Peer, Standing, Wanted, gateway_of, router_of
-from gary.network.connection_ends import Ends, Verdict
-from gary.network.conntrack import Direction
-from gary.network.tcp_probes import Probe
+from gary.network.connections.connection_ends import Ends, Verdict
+from gary.network.connections.conntrack import Direction
+from gary.network.connections.tcp_probes import Probe
 from gary.network.testing import SHOP, container, network, part
 
 FAR = IPv4Address(container(SHOP, 2))

@@ -16,8 +16,8 @@ import pytest
 
 from gary.network.base import NetworkSettings, VirtualAddress, Wanted
 from gary.network.devices import mac_address
-from gary.network.load_balancing_and_isolation import ruleset
-from gary.network.local_detour import detour_rules
+from gary.network.firewall.load_balancing_and_isolation import ruleset
+from gary.network.firewall.local_detour import detour_rules
 from gary.network.testing import SHOP, network
 from tests.engines.requirement import require_engines, require_packages
 from tests.gary.network import lease_timing, test_contract

@@ -81,7 +81,7 @@ def until(condition: Callable[[], object]) -> None:
 
 
 def test_the_server_imports_nothing_that_costs_much_memory() -> None:
-    imports = "import gary.pinned_code, gary.network.dns.process"
+    imports = "import gary.system.pinned_code, gary.network.dns.process"
     program = f"import sys; sys.path.append(sys.argv[1]); {imports}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-I", "-S", "-B", "-c", program, REPOSITORY], text=True).split()
     assert not {"asyncio", "dataclasses", "json", "logging", "pathlib", "re", "typing", "gary.network.base"} & {*loaded}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.network.engine_rules import drops_new_connections, restoration, tables, was_flushed
+from gary.network.firewall.engine_rules import drops_new_connections, restoration, tables, was_flushed
 
 SAVED = """\
 *filter

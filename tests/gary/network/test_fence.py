@@ -19,11 +19,11 @@ import pytest
 
 from gary.core.io.fence_requests import ActivateLease, CloseFence, PrepareLease, RemoveFence
 from gary.core.io.io_requests import ApplyNetwork
-from gary.daemon.fence import Fences
+from gary.daemon.replication.fence import Fences
 from gary.network.base import NetworkSettings, Wanted, bridge
-from gary.network.firewall_watch import FirewallWatch
+from gary.network.firewall.firewall_watch import FirewallWatch
 from gary.network.testing import SHOP, container, network
-from gary.syscalls import setns
+from gary.system.syscalls import setns
 from tests.engines.engines import IMAGE, Engine, image_archive
 from tests.engines.namespaces import workspace
 from tests.gary.network.hosts import PATIENCE_S, Agent, Container, Host, Place, hosts

@@ -18,12 +18,12 @@ from hypothesis import strategies as st
 
 from gary.config import AgentConfig
 from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
-from gary.daemon.host_location import locate
-from gary.errors import ConfigError
-from gary.network import host_addresses
+from gary.daemon.host.host_location import locate
+from gary.model.errors import ConfigError
 from gary.network.base import NetworkFailed
-from gary.network.host_addresses import lan_subnets
-from gary.network.neighbours import advertiser, arp_sender
+from gary.network.floating import host_addresses
+from gary.network.floating.host_addresses import lan_subnets
+from gary.network.floating.neighbours import advertiser, arp_sender
 from tests.benchmarks.measuring import wait_until
 from tests.engines.namespaces import Machine, Switch
 from tests.engines.outside import in_namespace

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gary.network.base import NetworkFailed
-from gary.network.forwarding import Forwarding, changes, forward
+from gary.network.firewall.forwarding import Forwarding, changes, forward
 
 WANTED = Forwarding("GARY-INGRESS", "198.18.0.1", ("-o garyh",))
 CHAIN = ["-N GARY-INGRESS", "-A GARY-INGRESS -o garyh -j ACCEPT"]

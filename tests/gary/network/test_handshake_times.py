@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from gary.network.base import Peer
-from gary.network.wireguard import Tunnel, connected, key_text
+from gary.network.tunnel.wireguard import Tunnel, connected, key_text
 
 PEER = Peer(b"p" * 32, "192.0.2.2:7946", (), probe_address="241.0.0.2", is_probed=True)
 

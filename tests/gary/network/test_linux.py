@@ -26,7 +26,7 @@ from gary.network.base import (
 from gary.network.devices import port
 from gary.network.testing import BLOG, SHOP, container, network, part
 from gary.runtime.base import Attachment
-from gary.runtime.docker_networks import add_fallback_dns
+from gary.runtime.docker.networks import add_fallback_dns
 from tests.engines.engines import IMAGE, Engine, image_archive
 from tests.engines.namespaces import address, run, workspace
 from tests.gary.network.hosts import PATIENCE_S, Agent, Container, Host, hosts

@@ -13,8 +13,8 @@ import pytest
 
 from gary.core.io.fence_requests import CloseFence
 from gary.network.base import Standing, VirtualAddress, Wanted
-from gary.network.connection_watch import PROBING_ROUNDS, ROUND_S
-from gary.network.conntrack import delete_flows
+from gary.network.connections.connection_watch import PROBING_ROUNDS, ROUND_S
+from gary.network.connections.conntrack import delete_flows
 from gary.network.testing import SHOP, network, part
 from tests.gary.network.hosts import PATIENCE_S
 from tests.gary.network.published import FAR, NEAR, TO_FAR, TO_NEAR, WEB, Site, run_container, site

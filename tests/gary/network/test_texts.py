@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.network import fragments
 from gary.network.base import (
     Client,
     Ingress,
@@ -27,16 +26,17 @@ from gary.network.base import (
     load_network,
 )
 from gary.network.checks import checked
-from gary.network.conntrack import ENDED_RULES
+from gary.network.connections.conntrack import ENDED_RULES
 from gary.network.devices import DETOUR_MARK, Devices, changes, present_devices, taken, wanted_devices
+from gary.network.firewall import fragments
+from gary.network.firewall.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.linux import LinuxNetwork
-from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import rules as neighbour_rules
 from gary.network.local_agents import with_local_peers
 from gary.network.namespace import Namespace
 from gary.network.system_tools import run
 from gary.network.testing import BLOG, SHOP, container, network, part
-from gary.network.wireguard import Tunnel, configuration, connected, key_text
+from gary.network.tunnel.wireguard import Tunnel, configuration, connected, key_text
 
 PEER = Peer(bytes(range(32)), "192.0.2.1:51820", (part(SHOP, 2), part(BLOG, 2)))
 

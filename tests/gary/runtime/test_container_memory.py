@@ -5,9 +5,9 @@ import os
 import subprocess
 
 from gary.core.io.io_requests import SetOomVictims
-from gary.daemon.memory_watch import MemoryWatch
-from gary.runtime.container_memory import VICTIM_SCORE, oom_score, used_by_container
-from gary.runtime.early_oom_score import starting_as_victim
+from gary.daemon.containers.memory_watch import MemoryWatch
+from gary.runtime.linux.container_memory import VICTIM_SCORE, oom_score, used_by_container
+from gary.runtime.linux.early_oom_score import starting_as_victim
 from tests.gary.runtime.test_host_memory import V2_STAT, write
 
 

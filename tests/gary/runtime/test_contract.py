@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from gary.cli.demo.cluster import free_ports
-from gary.runtime import linux_processes
 from gary.runtime.base import Container
-from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker.runtime import DockerRuntime
+from gary.runtime.linux import processes as linux_processes
 from gary.runtime.memory import MemoryEngine, MemoryRuntime
 from gary.runtime.process import ProcessRuntime, live_processes
 from gary.runtime.testing import (

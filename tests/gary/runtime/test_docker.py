@@ -15,12 +15,12 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
 
-from gary.engine import api_versions
+from gary.docker_client import api_versions
 from gary.network.base import default_host_name
-from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
-from gary.runtime.docker import DockerRuntime
-from gary.runtime.docker_pull_stream import RegistryStalled
+from gary.runtime.docker import api
+from gary.runtime.docker.pull_stream import RegistryStalled
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import EngineUnavailable, ImageMissing, NameTaken, StartRefused, VolumeKept
 from gary.runtime.testing import PATIENCE_S, Bench, exited, is_found, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, Service

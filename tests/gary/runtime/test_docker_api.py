@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.runtime import docker_api as api
 from gary.runtime.base import ContainerState, Health, Labels, LogChunk, PublishedPort, StartRequest, volume_name
-from gary.runtime.docker_logs import LogFrames
+from gary.runtime.docker import api
+from gary.runtime.docker.logs import LogFrames
 from gary.runtime.errors import StartRefused
 from gary.spec import Device, Mount, MountType, Port, Service, Ulimit
 

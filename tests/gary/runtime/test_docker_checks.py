@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from gary.daemon.host_watch import HostWatch
-from gary.host_faults import HostFault
-from gary.runtime.docker import DockerRuntime
+from gary.daemon.host.host_watch import HostWatch
+from gary.model.host_faults import HostFault
+from gary.runtime.docker.runtime import DockerRuntime
 from tests.engines.engines import Engine
 
 pytestmark = pytest.mark.engine

@@ -1,4 +1,4 @@
-"""Hooks, dumps and loads on real Docker and Podman. They share ``gary.engine.containers.Exec``."""
+"""Hooks, dumps and loads on real Docker and Podman. They share ``gary.docker_client.containers.Exec``."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from gary.backup.container_commands import ContainerCommand
-from gary.data.errors import DataError
-from gary.runtime import docker_hooks
-from gary.runtime.docker_connection import Connection
+from gary.backups.container_commands import ContainerCommand
+from gary.runtime.docker import hooks
+from gary.runtime.docker.connection import Connection
 from gary.runtime.testing import PATIENCE_S
+from gary.volumes.errors import DataError
 from tests.engines.engines import Engine, image_archive
 from tests.gary.backup.test_container_commands import Sink, source
 
@@ -50,7 +50,7 @@ async def run_hooks(engine: Engine, container: str, *commands: str, limit_s: flo
     connection = Connection(engine.url, lambda _: None)
     try:
         await connection.connect()
-        return await docker_hooks.run(connection, container, bodies, limit_s)
+        return await hooks.run(connection, container, bodies, limit_s)
     finally:
         await connection.close()
 

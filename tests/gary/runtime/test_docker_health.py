@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary.runtime import docker_health
 from gary.runtime.base import Health
+from gary.runtime.docker import health as docker_health
 from gary.runtime.redaction import Confidential
 
 

@@ -16,16 +16,16 @@ from unittest import mock
 import pytest
 
 from gary.cli.images.docker import Docker
-from gary.engine.client import EngineError
+from gary.docker_client.client import EngineError
 from gary.runtime.base import Labels, StartRequest
-from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
-from gary.transfer import archives
 from gary.transfer.base import Image, RegistryCredentials
-from gary.transfer.engine import Engine as Client
-from gary.transfer.image_identity import own_name
+from gary.transfer.images import archives
+from gary.transfer.images.engine import Engine as Client
+from gary.transfer.images.image_identity import own_name
 from tests.engines.dockers import CLASSIC, CURRENT, INSTALLED, also_on, buildx
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, single_engine
 from tests.engines.other_engines import Podman, layers_saying

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from gary.compose import load
-from gary.runtime import docker_api as api
 from gary.runtime.base import StartRequest
-from gary.runtime.docker_api import pre_stop_label
+from gary.runtime.docker import api
+from gary.runtime.docker.api import pre_stop_label
 from gary.runtime.errors import ImageMissing, LogUnreadable, StartRefused
 from gary.runtime.testing import Bench, written
 from gary.spec.platforms import architecture

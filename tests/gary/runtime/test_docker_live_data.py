@@ -11,10 +11,10 @@ from urllib.parse import urlencode
 import pytest
 
 from gary.core.io.snapshot_requests import DiscardLiveData
-from gary.data.base import DataKind, DataMount, FoundData
 from gary.runtime.base import ContainerState, StartRequest, is_helper_volume
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType
+from gary.volumes.base import DataKind, DataMount, FoundData
 from tests.engines.engines import IMAGE, Engine, image_archive, single_engine
 from tests.engines.other_engines import Podman
 from tests.engines.requirement import require_copying, require_engines, require_programs

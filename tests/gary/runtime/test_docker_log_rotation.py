@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from gary.runtime import docker_log_rotation
-from gary.runtime.docker_log_rotation import rotation_for, sets_log_size
+from gary.runtime.docker import log_rotation
+from gary.runtime.docker.log_rotation import rotation_for, sets_log_size
 from tests.engines.engines import Engine
 from tests.gary.runtime.test_docker import bench_on, inspected
 
@@ -49,7 +49,7 @@ async def test_a_log_is_followed_across_rotations_and_existing_settings_stay(
         old = await bench.open().start(bench.request(index=3))
         assert inspected(engine, old)["HostConfig"]["LogConfig"]["Config"] == {"max-size": "20m", "max-file": "5"}
 
-        monkeypatch.setitem(docker_log_rotation._OPTIONS, "max-size", "1k")
+        monkeypatch.setitem(log_rotation._OPTIONS, "max-size", "1k")
         runtime = bench.open()
         assert (await runtime.start(bench.request(index=3))).id == old.id
         writer = await runtime.start(bench.request(bench.shell("for n in $(seq 30); do echo $n; usleep 50000; done")))

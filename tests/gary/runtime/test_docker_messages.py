@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.runtime.docker import PULL_SILENCE_S_MAX
-from gary.runtime.docker_errors import CHARACTERS_MAX, shorten_error
-from gary.runtime.docker_pull_stream import PullProgress
+from gary.runtime.docker.errors import CHARACTERS_MAX, shorten_error
+from gary.runtime.docker.pull_stream import PullProgress
+from gary.runtime.docker.runtime import PULL_SILENCE_S_MAX
 
 LAYERS = (
     "failed to create task for container: failed to create shim task: OCI runtime create failed: runc create failed: "

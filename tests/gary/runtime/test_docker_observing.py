@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from gary.runtime.base import LogChunk, Usage
-from gary.runtime.docker_logs import TimedLogFrames, last_lines, unrotated_path
-from gary.runtime.docker_stats import usage_of
+from gary.runtime.docker.logs import TimedLogFrames, last_lines, unrotated_path
+from gary.runtime.docker.stats import usage_of
 
 FIRST, SECOND = b"1970-01-01T00:00:01.000000005Z ", b"1970-01-01T02:00:02+02:00 "
 

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, ContainerState, Labels, StartRequest
-from gary.runtime.docker import DockerRuntime
-from gary.runtime.docker_connection import Refused
+from gary.runtime.docker import api
+from gary.runtime.docker.connection import Refused
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import (
     EngineUnavailable,
     ImageMissing,

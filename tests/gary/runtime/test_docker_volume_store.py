@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.io.data_requests import FindData, KeepCopies
-from gary.data.base import FoundData
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType, Service
+from gary.volumes.base import FoundData
 from tests.engines.engines import IMAGE, Engine, EngineError, image_archive
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import ANONYMOUS, COPY, SLOT, VOLUME, Host, write

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.runtime import docker_api as api
-from gary.runtime import docker_volumes
 from gary.runtime.base import Labels, StartRequest, Volume, VolumeLabels
+from gary.runtime.docker import api
+from gary.runtime.docker import volumes as docker_volumes
 from gary.runtime.errors import VolumeMissing
 from gary.spec import Mount, MountType, Service
 from tests.gary.runtime.test_docker_api import JSON

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from gary.engine.client import EngineError
-from gary.transfer import archives
-from gary.transfer.engine import Engine as Client
-from gary.transfer.engine_files import EngineFiles
-from gary.transfer.image_identity import own_name
+from gary.docker_client.client import EngineError
+from gary.transfer.images import archives
+from gary.transfer.images.engine import Engine as Client
+from gary.transfer.images.engine_files import EngineFiles
+from gary.transfer.images.image_identity import own_name
 from tests.engines.dockers import CLASSIC, CURRENT, INSTALLED, variant
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from gary.engine.dialing import dial
-from gary.runtime.docker_connection import Connection
+from gary.docker_client.dialing import dial
+from gary.runtime.docker.connection import Connection
 from gary.runtime.errors import EngineUnavailable
 from gossip.certificates import Authority
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.runtime.host_memory import HostMemory, MemoryPressure, available_now, host_memory, memory_pressure
+from gary.runtime.linux.host_memory import HostMemory, MemoryPressure, available_now, host_memory, memory_pressure
 
 MEMINFO = {"proc/meminfo": "MemTotal: 1000 kB\nMemAvailable: 500 kB\nSwapFree: 1 kB\n"}
 MACHINE = HostMemory(1_024_000, 512_000, None, 1024)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.containers.take_over import stop_order
-from gary.core.deployments.data.take_over_records import TakeOver, decode_take_over, encode_take_over, unfinished
+from gary.core.deployments.volumes.take_over_records import TakeOver, decode_take_over, encode_take_over, unfinished
 from gary.runtime.other_containers import OtherContainer, OtherMount, is_instance, parse_container
 from gary.spec import Dependency, Mount, MountType, Service
 

@@ -19,10 +19,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.runtime import health, linux_processes, logfiles, process_records
+from gary.runtime import health, process_records
 from gary.runtime.base import Container, ContainerRuntime, ContainerState, Health
 from gary.runtime.errors import EngineUnavailable, StartRefused
-from gary.runtime.host import is_in_container, ports_in
+from gary.runtime.linux import logfiles, processes
+from gary.runtime.linux.host import is_in_container, ports_in
 from gary.runtime.process import ProcessRuntime, live_processes
 from gary.runtime.process_commands import program_of, signal_number, unsupported_settings
 from gary.runtime.testing import PATIENCE_S, Bench, exited, until, written
@@ -69,10 +70,10 @@ async def test_a_container_survives_the_death_of_its_agent(bench: Bench, tmp_pat
     (found,) = await runtime.containers(bench.node)
     assert found.state is ContainerState.RUNNING
     assert await runtime.start(request) == found
-    program = linux_processes.identify(int(await _first_output(runtime, found)))
+    program = processes.identify(int(await _first_output(runtime, found)))
     assert program is not None
     waiting = asyncio.create_task(until(runtime, bench.node, exited))
-    linux_processes.send(program, signal.SIGKILL)
+    processes.send(program, signal.SIGKILL)
     (ended,) = await waiting
     assert ended.exit_code == 128 + signal.SIGKILL
 
@@ -98,7 +99,7 @@ async def test_leftover_processes_are_killed_when_the_program_exits(bench: Bench
     (ended,) = await until(
         runtime,
         bench.node,
-        lambda seen: exited(seen) and not any(linux_processes.marked(container.id) for container in seen),
+        lambda seen: exited(seen) and not any(processes.marked(container.id) for container in seen),
     )
     assert ended.exit_code == 0
 
@@ -130,21 +131,21 @@ async def test_workers_that_overwrite_their_environment_exit_with_their_killed_m
     async with asyncio.timeout(PATIENCE_S), aclosing(runtime.logs(started.id, follow=True, tail=None)) as log:
         while output.count(b"\n") < 2:
             output += (await anext(log)).data
-    workers = [worker for word in output.split() if (worker := linux_processes.identify(int(word))) is not None]
+    workers = [worker for word in output.split() if (worker := processes.identify(int(word))) is not None]
     assert len(workers) == 2
     try:
-        assert not {*workers} & {*linux_processes.marked(started.id)}
-        master = linux_processes.status(workers[0].pid)
+        assert not {*workers} & {*processes.marked(started.id)}
+        master = processes.status(workers[0].pid)
         assert master is not None
         os.kill(master.parent, signal.SIGKILL)
         async with asyncio.timeout(PATIENCE_S):
             for worker in workers:
-                await linux_processes.wait_for_exit(worker)
+                await processes.wait_for_exit(worker)
         (ended,) = await until(runtime, bench.node, exited)
         assert ended.exit_code == 128 + signal.SIGKILL
     finally:
         for worker in workers:
-            linux_processes.send(worker, signal.SIGKILL)
+            processes.send(worker, signal.SIGKILL)
 
 
 async def test_an_unrelated_session_is_not_mistaken_for_that_of_an_exited_container(
@@ -159,25 +160,25 @@ async def test_an_unrelated_session_is_not_mistaken_for_that_of_an_exited_contai
         while not json.loads(path.read_bytes())["is_over"]:  # noqa: ASYNC110 - the file must be polled
             await asyncio.sleep(0.01)
     await first.close()
-    leader = linux_processes.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
-    await linux_processes.wait_for_exit(leader)
-    linux_processes.reap(leader)
-    (unrelated,) = linux_processes.in_session(leader)
+    leader = processes.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
+    await processes.wait_for_exit(leader)
+    processes.reap(leader)
+    (unrelated,) = processes.in_session(leader)
     try:
         path.write_text(json.dumps({**json.loads(path.read_bytes()), **asdict(leader)}))
         await bench.open().stop(started.id, 0)
-        assert linux_processes.is_alive(unrelated)
+        assert processes.is_alive(unrelated)
     finally:
-        linux_processes.send(unrelated, signal.SIGKILL)
+        processes.send(unrelated, signal.SIGKILL)
 
 
 async def test_killing_the_supervisor_kills_the_program_and_leaves_no_exit_code(bench: Bench) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request())
     waiting = asyncio.create_task(
-        until(runtime, bench.node, lambda seen: exited(seen) and not linux_processes.marked(started.id))
+        until(runtime, bench.node, lambda seen: exited(seen) and not processes.marked(started.id))
     )
-    linux_processes.send(linux_processes.marked(started.id)[0], signal.SIGKILL)
+    processes.send(processes.marked(started.id)[0], signal.SIGKILL)
     (ended,) = await waiting
     assert ended.exit_code is None
     assert ended.reason
@@ -223,11 +224,11 @@ async def test_an_unreadable_record_is_set_aside_and_other_containers_are_kept(
         assert [container.id for container in await runtime.containers(bench.node)] == [intact.id]
     assert "moved it to" in caplog.text
     assert [name for name in os.listdir(tmp_path) if name.startswith(f"set-aside-{broken.id}")]  # noqa: PTH208
-    while left := linux_processes.marked(broken.id):
+    while left := processes.marked(broken.id):
         for process in left:
-            linux_processes.send(process, signal.SIGKILL)
-            await linux_processes.wait_for_exit(process)
-            linux_processes.reap(process)
+            processes.send(process, signal.SIGKILL)
+            await processes.wait_for_exit(process)
+            processes.reap(process)
 
 
 async def test_a_container_of_a_newer_gary_keeps_running_and_can_be_stopped(bench: Bench, tmp_path: Path) -> None:
@@ -365,10 +366,8 @@ def test_any_text_is_a_signal_or_refused(text: str) -> None:
 
 @given(st.text(max_size=80))
 def test_parsing_any_proc_status_line_never_raises(text: str) -> None:
-    linux_processes.parse_status(text)
-    assert linux_processes.parse_status(f"1 (a) b) S 7 1 9 {'0 ' * 15}42 0") == linux_processes.ProcessStatus(
-        "S", 7, 9, 42
-    )
+    processes.parse_status(text)
+    assert processes.parse_status(f"1 (a) b) S 7 1 9 {'0 ' * 15}42 0") == processes.ProcessStatus("S", 7, 9, 42)
 
 
 @given(st.text(max_size=200))

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.runtime.base import Health
-from gary.runtime.docker_errors import shorten_error
+from gary.runtime.docker.errors import shorten_error
 from gary.runtime.errors import StartRefused
 from gary.runtime.process_commands import program_of
 from gary.runtime.redaction import Confidential

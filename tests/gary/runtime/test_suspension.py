@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gary.runtime.base import Labels, StartRequest
-from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.spec import Service
 from tests.engines.engines import IMAGE, Engine
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from gary.runtime.writable_layer import changed_directories, upper_directory
+from gary.runtime.linux.writable_layer import changed_directories, upper_directory
 
 DATA = "data/dump.rdb", "srv/blog/catalog"
 OTHERS = "tmp/a", "var/log/a", "root/.cache/a", "app/a.log.1", "app/a.pid", "nginx/proxy_temp/1", "ignored/below/a"

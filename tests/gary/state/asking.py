@@ -17,9 +17,9 @@ from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
 from gary.core.deployments.documents.state import State
 from gary.core.io.effects import Reply
-from gary.core.stored.enrolment import Enrolment
-from gary.core.stored.tombstones import Tombstones
-from gary.formats import READS
+from gary.core.storage.enrolment import Enrolment
+from gary.core.storage.tombstones import Tombstones
+from gary.model.formats import READS
 from gary.spec import Spec, to_json
 from gary.storage.base import Table
 from gary.storage.sqlite import SqliteStorage
@@ -27,7 +27,7 @@ from gossip import PROFILES
 
 if TYPE_CHECKING or READS > 3:
     from gary.runtime.process_records import Records
-    from gary.transfer.blob_store import Store
+    from gary.transfer.images.blob_store import Store
 else:  # The modules had other names in the commit that writes format 3.
     from gary.content.store import Store
     from gary.runtime.records import Records

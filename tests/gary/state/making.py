@@ -19,9 +19,9 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from gary import operations as ops
 from gary.cli.demo.engines import ProcessEngine
 from gary.config import KEY_SOCKET_NAME
+from gary.protocol import operations as ops
 from gary.storage.sqlite import FILE_NAME
 from tests.engines.releases import COMMITS, check_out, installed
 from tests.gary.real_agents import RealAgent
@@ -210,7 +210,7 @@ def record_laptop(release: str, target: Path) -> None:
         on_laptop("-m", "gary", "context", "use", CURRENT)
         # The CLI makes this call after its first login with ssh.
         learn = f"save_contexts(load_contexts().with_cluster({CURRENT!r}, {cluster!r}))"
-        on_laptop("-c", f"from gary.cli.contexts import load_contexts, save_contexts; {learn}")
+        on_laptop("-c", f"from gary.cli.connection.contexts import load_contexts, save_contexts; {learn}")
         (target / "laptop").mkdir(exist_ok=True)
         archive(home, target / "laptop" / "home")
         archive(agent.state_dir, target / "laptop" / "node")

@@ -9,14 +9,14 @@ from enum import Enum
 from typing import Any
 
 from gary import spec
-from gary.core.trust.keys import KeyPair, wireguard_public
-from gary.data import snapshots
+from gary.core.access.trust.keys import KeyPair, wireguard_public
 from gary.network import base as network
 from gary.network.memory import MemoryNetwork
 from gary.runtime import base as runtime
 from gary.runtime import memory
 from gary.storage import base as storage
 from gary.storage.base import AppendChanges, Need, PutRecord, PutSnapshot, Stored
+from gary.volumes.replication import snapshots
 from simulations.cluster import Cluster
 from simulations.content import backup_repositories, fences, files, host_content, host_data
 from simulations.host import Host

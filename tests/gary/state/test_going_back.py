@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gary.formats import FIRST, READS
+from gary.model.formats import FIRST, READS
 from gary.storage.base import AppendChanges, DeleteRecord, Need, PutRecord, PutSnapshot, Stored, StoredDocument, Table
 from gary.storage.sqlite import SqliteStorage
 from simulations.releases.archive import releases

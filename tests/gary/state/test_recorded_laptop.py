@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from gary import operations as ops
+from gary.cli.connection.ssh.context_check import check_member
 from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.remote.context_check import check_member
 from gary.config import KEY_SOCKET_NAME
+from gary.protocol import operations as ops
 from tests.archives import extract_all
 from tests.gary.real_agents import RealAgent
 from tests.gary.state.recorded import CONTEXTS, CURRENT, HERE

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gary import formats
+from gary.model import formats
 from tests.archives import extract_all
 from tests.engines.releases import COMMITS
 from tests.gary.state.asking import answers

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from gary import formats
+from gary.model import formats
 from gary.runtime.base import StartRequest
 from gary.spec import Spec, to_json
 from gary.storage.sqlite import SqliteStorage

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.deployments.data.data_mounts import written_in_any_spec
+from gary.core.deployments.volumes.data_mounts import written_in_any_spec
 from gary.core.io.snapshot_requests import ExportData, SnapshotRequest
 from gary.network.base import default_host_name
 from gary.spec import Mount, MountType, Partition, Spec

@@ -18,13 +18,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from gary.core.access.trust.keys import SEED_SIZE_BYTES
+from gary.core.access.trust.state import TrustState, found, founding_writes
 from gary.core.boot import Boot, boot
 from gary.core.io.certificate_requests import CaCreated
-from gary.core.trust.keys import SEED_SIZE_BYTES
-from gary.core.trust.state import TrustState, found, founding_writes
-from gary.daemon.certificates import answer
-from gary.errors import StorageFailed
-from gary.formats import FIRST, READS
+from gary.daemon.access.certificates import answer
+from gary.model.errors import StorageFailed
+from gary.model.formats import FIRST, READS
 from gary.storage.base import (
     AppendChanges,
     DeleteRecord,
@@ -389,7 +389,7 @@ def test_a_directory_that_cannot_be_created_is_reported_with_its_path(tmp_path: 
 _FULL_DISK = """
 import resource, sys
 from pathlib import Path
-from gary.errors import StorageFailed
+from gary.model.errors import StorageFailed
 from gary.storage import AppendChanges, Need, PutRecord, SqliteStorage, Table
 storage = SqliteStorage(Path(sys.argv[1]))
 storage.write([PutRecord(Table.NODE, "k", b"before"), AppendChanges("d", (b"kept",))])
@@ -422,7 +422,7 @@ def test_a_full_disk_refuses_the_write_and_leaves_everything_as_it_was(tmp_path:
 _OPENED_WHEN_FULL = """
 import resource, sys
 from pathlib import Path
-from gary.errors import StorageFailed
+from gary.model.errors import StorageFailed
 from gary.storage import PutRecord, SqliteStorage, Table
 _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
 resource.setrlimit(resource.RLIMIT_FSIZE, (0, hard))

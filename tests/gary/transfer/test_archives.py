@@ -16,9 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.spec import Origin, Pin, Variant
-from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, summarize_archive
 from gary.transfer.base import Image
-from gary.transfer.image_identity import is_same_image, own_name, source_of
+from gary.transfer.images.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, summarize_archive
+from gary.transfer.images.image_identity import is_same_image, own_name, source_of
 from tests.engines.engines import configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying, oci_layout
 from tests.engines.requirement import require_programs

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gary.errors import CommandError
+from gary.model.errors import CommandError
 from gary.transfer.containers.extraction import extract
 from gary.transfer.containers.files import ContainerFiles, Kind, Place, destination_of, local_source, local_target
 from gary.transfer.errors import TransferFailed

@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.engine.client import EngineError
-from gary.engine.containers import Attachment
+from gary.docker_client.client import EngineError
+from gary.docker_client.containers import Attachment
 from gary.transfer.base import StreamKind
 from gary.transfer.containers.channel import DATA_BYTES_MAX, STDERR, STDOUT, WINDOW_BYTES, Channel
 from gary.transfer.containers.processes import signal_command

@@ -17,14 +17,14 @@ from pathlib import Path
 
 import pytest
 
-from gary.engine.api_versions import NEWEST_TESTED, negotiate
-from gary.engine.client import EngineError
-from gary.runtime.docker import DockerRuntime
+from gary.docker_client.api_versions import NEWEST_TESTED, negotiate
+from gary.docker_client.client import EngineError
+from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.base import Image, RegistryCredentials
-from gary.transfer.engine import Engine
-from gary.transfer.image_identity import own_name
+from gary.transfer.images.engine import Engine
+from gary.transfer.images.image_identity import own_name
 from tests.engines.engines import configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying, oci_layout
 

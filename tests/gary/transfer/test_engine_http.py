@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from gary.engine.client import EngineError
+from gary.docker_client.client import EngineError
 from gary.spec import Origin, Pin
-from gary.transfer import engine as engine_module
-from gary.transfer.archives import archive
 from gary.transfer.base import Image
-from gary.transfer.engine import Engine
-from gary.transfer.image_identity import own_name
+from gary.transfer.images import engine as engine_module
+from gary.transfer.images.archives import archive
+from gary.transfer.images.engine import Engine
+from gary.transfer.images.image_identity import own_name
 from gossip.certificates import Authority
 from tests.engines.engines import configuration_of
 

@@ -11,10 +11,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from gary.transfer import relay
 from gary.transfer.errors import PeerFailed
 from gary.transfer.protocol import Connection
-from gary.transfer.relay import WINDOW_BYTES, Relay
+from gary.transfer.volumes import relay
+from gary.transfer.volumes.relay import WINDOW_BYTES, Relay
 
 Pair = Callable[[], tuple[socket.socket, socket.socket]]
 

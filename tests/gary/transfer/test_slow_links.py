@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gary.transfer.base import Blob
-from gary.transfer.blob_store import digest_of
+from gary.transfer.images.blob_store import digest_of
 from tests.engines.namespaces import address
 from tests.gary.transfer.links import SENDER, linked, requests, start_in
 from tests.gary.transfer.workers import Host

@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 from gary.spec import Origin, Pin, Variant
-from gary.transfer import downloads
 from gary.transfer.base import Blob, Content, Image, Source
-from gary.transfer.blob_store import digest_of
 from gary.transfer.errors import TransferFailed
+from gary.transfer.images import downloads
+from gary.transfer.images.blob_store import digest_of
+from gary.transfer.images.upload import upload
 from gary.transfer.protocol import GREETING, dial
 from gary.transfer.server import SESSIONS_MAX, TICKET_S, UNAUTHENTICATED_MAX
-from gary.transfer.upload import upload
 from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, until
 
 Hosts = Callable[..., Host]

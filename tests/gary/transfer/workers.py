@@ -14,21 +14,21 @@ from pathlib import Path
 from typing import cast
 
 from gary.core.io.certificate_requests import CaCreated, CreateCa
-from gary.daemon.certificates import answer
-from gary.engine.client import EngineError
+from gary.daemon.access.certificates import answer
+from gary.docker_client.client import EngineError
 from gary.spec import Origin, Pin, Variant
-from gary.transfer.archives import ArchiveError, OpenLayer, layers_of
 from gary.transfer.base import CONTAINER_KEY, Blob, Content, Image, Source, StreamKind
-from gary.transfer.blob_store import Store, digest_of
 from gary.transfer.containers.channel import Channel
 from gary.transfer.containers.client import Target
-from gary.transfer.data_copies import DataCopies
-from gary.transfer.downloads import Downloads
-from gary.transfer.engine import Engine
+from gary.transfer.images.archives import ArchiveError, OpenLayer, layers_of
+from gary.transfer.images.blob_store import Store, digest_of
+from gary.transfer.images.downloads import Downloads
+from gary.transfer.images.engine import Engine
+from gary.transfer.images.partial_blobs import PartialBlobs
 from gary.transfer.ipc import Admit, ContainerOffer
-from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.protocol import dial
 from gary.transfer.server import Server
+from gary.transfer.volumes.data_copies import DataCopies
 from gossip.transport import Credentials
 
 APP, OTHER = "a" * 32, "b" * 32

@@ -1,1 +1,1 @@
-"""The checks and plans of ``gary deploy``."""
+"""The commands that deploy, change and remove an application, with their checks and plans."""

@@ -8,7 +8,7 @@ from typing import Final
 from gary.core.commands.node_names import listed
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.host.resources import AvailableResources
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Mode, Service, Spec
 
 MEMBERS_MAX: Final = 128

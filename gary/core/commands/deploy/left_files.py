@@ -13,21 +13,21 @@ from dataclasses import asdict, replace
 from itertools import pairwise
 from typing import Final
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
-from gary.core.commands.mounts.project_search import reader_of
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import older_version
+from gary.core.commands.volumes.mounts.project_search import reader_of
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import FindLayerFiles
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.runtime.other_containers import Database, LayerFiles, OtherContainer
-from gary.shell_commands import shell_command
 from gary.spec import Mode, MountType, Service, Spec, SpecError, limits
 from gary.spec.caches import is_cache
 from gary.spec.host_data import is_within
 from gary.spec.readers import list_of, map_of, text
+from gary.text.shell_commands import shell_command
 
 ANSWER_WAIT_S: Final = 25.0
 """The engine compares each container with its whole image. A client waits 30 s for a signed command."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from gary.core.deployments.scheduling.placement import case_mismatches
 from gary.core.host.resources import AvailableResources
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec
 
 

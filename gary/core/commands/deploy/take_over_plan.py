@@ -8,25 +8,25 @@ from posixpath import normpath
 from typing import NoReturn
 
 from gary.core.commands.command import Json
-from gary.core.commands.mounts.carry_over import only_read_volumes, with_mounts, with_sources
-from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
-from gary.core.commands.mounts.project_search import ProjectSearch
 from gary.core.commands.node_names import listed
+from gary.core.commands.volumes.mounts.carry_over import only_read_volumes, with_mounts, with_sources
+from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.project_search import ProjectSearch
 from gary.core.deployments.containers.take_over import anonymous_volumes, stop_order
-from gary.core.deployments.data.home_records import assign_first
-from gary.core.deployments.data.take_over_records import TakeOver
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
-from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation, NodeId, Slot, service_of
+from gary.core.deployments.volumes.home_records import assign_first
+from gary.core.deployments.volumes.take_over_records import TakeOver
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import volume_name
 from gary.runtime.other_containers import LayerFiles, OtherContainer, OtherMount
-from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, MountType, Service, Spec, has_home
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, has_initial_contents, is_system_path, written_data
 from gary.spec.limits import HOST_NAME
+from gary.text.shell_commands import shell_command
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from gary.core.commands.doctor.facts import CapacityFacts, HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes
 from gary.core.commands.node_names import listed
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
-from gary.core.node_profile import CPU_DIGITS, Amounts
-from gary.shell_commands import shell_command
+from gary.core.nodes.node_profile import CPU_DIGITS, Amounts
+from gary.text.shell_commands import shell_command
 
 
 class Limit(StrEnum):

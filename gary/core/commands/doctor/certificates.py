@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from gary.core.access.trust.hold_texts import HOLD_EFFECT, HOLD_OVERRIDE
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration
 from gary.core.commands.node_names import listed
-from gary.core.trust.hold_texts import HOLD_EFFECT, HOLD_OVERRIDE
 
 _REINVITE = (
     "run 'gary invite' on another node, then 'gary join --token-file FILE' here; this node keeps its deployments"

@@ -22,7 +22,7 @@ from gary.core.commands.doctor import (
 )
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
-from gary.host_faults import Condition
+from gary.model.host_faults import Condition
 
 Check = Callable[[HostFacts], Iterable[Finding]]
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from gary.core.commands.doctor.findings import Finding, Severity
-from gary.problem_codes import ProblemCode, kind_of
+from gary.model.problem_codes import ProblemCode, kind_of
 
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts

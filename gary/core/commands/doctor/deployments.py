@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration
 from gary.core.commands.node_names import counted, listed
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 
 
 def backups(facts: HostFacts) -> Iterable[Finding]:

@@ -9,8 +9,6 @@ from ipaddress import IPv4Network
 from math import isfinite
 from typing import Any
 
-from gary import formats
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
 from gary.core.commands.doctor.checks import examine
@@ -33,14 +31,14 @@ from gary.core.commands.doctor.facts import (
     UpgradeFacts,
 )
 from gary.core.commands.doctor.host_access import needs_of
-from gary.core.commands.losses import lost_rows
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.nodes.upgrade import formats_by_node
 from gary.core.commands.problem_json import host_problem_rows, verdict
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import survey_all
-from gary.core.commands.upgrade import formats_by_node
-from gary.core.deployments.data import backup_history
-from gary.core.deployments.health.problems import of_backups, of_fault, of_group
+from gary.core.commands.replies.loss_json import lost_rows
+from gary.core.deployments.backups import backup_history
+from gary.core.deployments.status.problems import of_backups, of_fault, of_group
 from gary.core.host.host_policy import ALL
 from gary.core.io.data_requests import Feature, TryFeatures
 from gary.core.io.io_requests import (
@@ -52,12 +50,14 @@ from gary.core.io.io_requests import (
     ProbePort,
     ProbeTunnel,
 )
-from gary.core.node_profile import PROTOCOL
+from gary.core.nodes.node_profile import PROTOCOL
 from gary.core.tasks import TaskFailed, TimedOut
-from gary.errors import CommandError
-from gary.identity import NodeId, service_of
+from gary.model import formats
+from gary.model.errors import CommandError
+from gary.model.identity import NodeId, service_of
 from gary.network.base import Wanted
-from gary.operations import Operation
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.spec import RuntimeName
 from gossip import Status
 

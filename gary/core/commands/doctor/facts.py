@@ -10,8 +10,8 @@ from typing import Any
 from gary.core.host.engines import EngineFacts
 from gary.core.io.data_requests import Feature
 from gary.core.io.io_requests import DiskFacts
-from gary.core.node_profile import Amounts
-from gary.host_faults import Condition
+from gary.core.nodes.node_profile import Amounts
+from gary.model.host_faults import Condition
 from gary.spec import Service
 
 

@@ -10,7 +10,7 @@ from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, 
 from gary.core.commands.node_names import counted, listed
 from gary.core.host.engines import START_ENGINE
 from gary.core.io.data_requests import Feature
-from gary.shell_commands import shell_command
+from gary.text.shell_commands import shell_command
 
 FREE_BYTES_LOW = 1024**3
 FREE_BYTES_MIN = 64 * 1024**2

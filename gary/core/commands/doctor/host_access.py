@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import State
 from gary.core.host.host_policy import HostUse, host_use
-from gary.identity import DeploymentId
+from gary.model.identity import DeploymentId
 from gary.runtime.base import Volume, volume_names
 from gary.spec import RuntimeName
 from gary.spec.repositories import Backend, backend_of

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from gary.core.commands.doctor.facts import ClockFacts, DialFacts, HostFacts, PeerFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration, severity_of
 from gary.core.commands.node_names import listed
-from gary.host_faults import HostFault
+from gary.model.host_faults import HostFault
 
 CLOCK_WARNING_S = 1.0
 CLOCK_PROBLEM_S = 60.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.io.io_requests import Dial
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
 from gossip import Status
 
 DIALS_MAX = 4

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
-from gary.versions import UPGRADE_THAT_NODE, is_too_old, too_old
+from gary.model.versions import UPGRADE_THAT_NODE, is_too_old, too_old
 
 _UPGRADE_OLDER = "upgrade the older nodes one at a time; 'gary upgrade' lists them"
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from gary.core.commands.images.lookup import LookupContext
-from gary.core.commands.images.member_engines import ImageIoRequest
-from gary.core.content.io_requests import InspectImage, Pull
+from gary.core.commands.member_engines import ImageIoRequest
 from gary.core.deployments.documents.state import State
-from gary.identity import NodeId, service_of
+from gary.core.images.io_requests import InspectImage, Pull
+from gary.model.identity import NodeId, service_of
 from gary.spec import Pin, Service, sources
 from gary.spec.pinning import is_same_image
 from gary.spec.replication_defaults import replicates_by_default

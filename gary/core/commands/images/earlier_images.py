@@ -10,16 +10,16 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each, older_version
-from gary.core.deployments.data.data_places import stored_data
-from gary.core.deployments.data.retained_records import image_key, last_version
 from gary.core.deployments.documents.state import State
-from gary.core.path_search import salted_hash
-from gary.errors import CommandError, ErrorCode
-from gary.identity import service_of
+from gary.core.deployments.volumes.data_places import stored_data
+from gary.core.deployments.volumes.retained_records import image_key, last_version
+from gary.core.volumes.path_search import salted_hash
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import service_of
+from gary.protocol import operations as ops
 from gary.spec import Pin, Service, Spec, pin_from_json, sources
 
 ANSWER_WAIT_S: Final = 5.0

@@ -6,20 +6,20 @@ node, which must therefore become a member.
 
 from __future__ import annotations
 
-from gary import operations as ops
 from gary.core.client.local_artifacts import RunningImage, inspected_out
 from gary.core.commands.command import Command, Json
-from gary.core.commands.images.member_engines import pin_in, rejecting_invalid_arguments
 from gary.core.commands.images.tags import ImageRequest, ResolvedImage, missing_platform_notes
+from gary.core.commands.member_engines import pin_in, rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.content.io_requests import IdentifyImage
 from gary.core.deployments.documents.state import State
+from gary.core.images.io_requests import IdentifyImage
 from gary.core.io.io_requests import IoFailure
-from gary.errors import CommandError, ErrorCode
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from gary.spec import Origin, Pin, Service, limits
 from gary.spec.pinning import has_same_image_name
 from gary.spec.readers import matching
-from gary.transfer.image_identity import repository_of
+from gary.transfer.images.image_identity import repository_of
 
 IDENTIFY_WAIT_S = 300.0
 """The containerd store may have to export the image to tell its identity."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from gary.core.commands.images.member_engines import Answer, ImageIoRequest, ask_engine
 from gary.core.commands.images.tags import (
     ImageRequest,
     ImageSources,
@@ -17,11 +16,12 @@ from gary.core.commands.images.tags import (
     registry_error,
     resolve_image,
 )
+from gary.core.commands.member_engines import Answer, ImageIoRequest, ask_engine
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
+from gary.core.images.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.io.io_requests import IoFailure
 from gary.core.messaging.rpc import Responder
-from gary.identity import DeploymentId, NodeId
+from gary.model.identity import DeploymentId, NodeId
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
 

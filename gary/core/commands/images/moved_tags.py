@@ -9,9 +9,9 @@ from dataclasses import replace
 
 from gary.core.commands.command import Json
 from gary.core.commands.images.tags import ResolvedImage
-from gary.core.deployments.data.retained_records import image_key
 from gary.core.deployments.documents.state import State
-from gary.identity import service_of
+from gary.core.deployments.volumes.retained_records import image_key
+from gary.model.identity import service_of
 from gary.spec import MountType, Origin, Pin, Service, sources
 from gary.spec.caches import is_cache
 from gary.spec.host_data import is_system_path

@@ -13,35 +13,35 @@ from __future__ import annotations
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import asdict, replace
 
-from gary import operations as ops
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in
 from gary.core.commands.command import Command, Json, failing_as
-from gary.core.commands.compose_search import is_under_compose
+from gary.core.commands.deploy.deployments import parse_spec
+from gary.core.commands.deploy.earlier_specs import check_name_available
+from gary.core.commands.deploy.new_data import check_deploy_may_create_data, reason_to_doubt
 from gary.core.commands.deployment_lookup import to_deploy
-from gary.core.commands.deployments import parse_spec
-from gary.core.commands.earlier_specs import check_name_available
+from gary.core.commands.images.compose_search import is_under_compose
 from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
 from gary.core.commands.images.earlier_images import earlier_images
 from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
-from gary.core.commands.images.member_engines import (
+from gary.core.commands.images.moved_tags import moved_tag
+from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
+from gary.core.commands.member_engines import (
     members_with_engine,
     parse_registry_credentials,
     rejecting_invalid_arguments,
 )
-from gary.core.commands.images.moved_tags import moved_tag
-from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
-from gary.core.commands.new_data import check_deploy_may_create_data, reason_to_doubt
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.content.artifacts import variant_for
-from gary.core.content.io_requests import Find, IssueTicket
-from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.host.capabilities import Capabilities
-from gary.errors import ErrorCode
-from gary.identity import service_of
+from gary.core.images.artifacts import variant_for
+from gary.core.images.io_requests import Find, IssueTicket
+from gary.core.images.tickets import TicketOwner
+from gary.model.errors import ErrorCode
+from gary.model.identity import service_of
+from gary.protocol import operations as ops
 from gary.spec import Origin, Partition, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
 from gary.spec.pinning import former_pin
 from gary.spec.readers import list_of, map_of, text
@@ -99,7 +99,7 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     ):
         answer = await resolution.reply(TicketOwner(command.asker, command.operator))
     if spec.backup or any(service.replicate for service in spec.services):
-        from gary.core.commands.uncovered_data import check_replicated_data, uncovered_data_warnings
+        from gary.core.commands.images.uncovered_data import check_replicated_data, uncovered_data_warnings
 
         check_replicated_data(state, spec, resolution.declared, is_dry_run=is_dry_run)
         if warnings := uncovered_data_warnings(state, spec, resolution.declared):

@@ -18,11 +18,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from gary.core.content.artifacts import variant_for
 from gary.core.host.capabilities import Capabilities
+from gary.core.images.artifacts import variant_for
 from gary.core.io.io_requests import IoFailure
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.spec.pinning import is_same_image

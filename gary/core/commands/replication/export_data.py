@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, may_be_held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.peers import ask_each
 from gary.core.commands.replication.export_plan import Export, LeftCopy, Undecided, decode_copy, plan_export
-from gary.core.failover.records import encode_record
 from gary.core.messaging.rpc import WINDOW
-from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId, index_of
-from gary.shell_commands import shell_command
+from gary.core.replication.failover.records import encode_record
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, NodeId, index_of
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 ANSWER_WAIT_S = 15.0
 """A host may first have to mount its stores."""

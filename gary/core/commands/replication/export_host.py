@@ -15,19 +15,19 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
 from gary.core.commands.volume_names import names_of
-from gary.core.deployments.data.retained_records import hostname_in
 from gary.core.deployments.documents.state import Home
-from gary.core.failover import stages
-from gary.core.failover.protocol import Voter
-from gary.core.failover.records import SavedGroup, Stage, decode_record
+from gary.core.deployments.volumes.retained_records import hostname_in
 from gary.core.io.snapshot_requests import ListStores
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import Voter
+from gary.core.replication.failover.records import SavedGroup, Stage, decode_record
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
 from gary.core.tasks import TaskFailed, wait_for
-from gary.data.base import DataKind
-from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, Slot, service_of, slot_order
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, Slot, service_of, slot_order
 from gary.runtime.base import Volume
+from gary.volumes.base import DataKind
 
 POLL_S = 0.2
 

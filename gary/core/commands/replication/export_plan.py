@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from gary.core.failover.protocol import Position, Record
-from gary.core.failover.records import decode_position, decode_record, encode_record
-from gary.identity import NodeId
+from gary.core.replication.failover.protocol import Position, Record
+from gary.core.replication.failover.records import decode_position, decode_record, encode_record
+from gary.model.identity import NodeId
 
 
 @dataclass(frozen=True, slots=True)

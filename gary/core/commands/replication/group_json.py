@@ -13,20 +13,20 @@ from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replication.update_advice import update_advice
 from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
-from gary.core.deployments.data.data_mounts import data_left_behind
-from gary.core.deployments.data.home_nodes import home_of
-from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.health.group_health import Damage, GroupHealth, awaiting_import
+from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.failover.protocol import reaches_minimum
+from gary.core.deployments.status.group_health import Damage, GroupHealth, awaiting_import
+from gary.core.deployments.volumes.data_mounts import data_left_behind
+from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.replication.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.holder.lost_writes import replaced_at_s
 from gary.core.replication.operations import COPYING
-from gary.host_faults import HostFault, Overload
-from gary.identity import NodeId
-from gary.shell_commands import shell_command
+from gary.model.host_faults import HostFault, Overload
+from gary.model.identity import NodeId
 from gary.spec import Partition
+from gary.text.shell_commands import shell_command
 
 _NO_PROMOTION = ("taking_over", "no_copy", "holders_unable", "may_be_serving")
 """The reasons to wait that ``gary promote`` does not end."""

@@ -11,16 +11,16 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import MOVE, operation_id
 from gary.core.commands.replication.survey import STATUS_HINT, Survey
-from gary.core.deployments.data.data_mounts import data_left_behind
-from gary.core.deployments.data.replicated_groups import group_with
-from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import assess
-from gary.core.moves.target_choice import move_targets, reason_for_no_target
+from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.replication.operations import Phase
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot
+from gary.core.volumes.moves.target_choice import move_targets, reason_for_no_target
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId, Slot
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 from gary.core.commands.command import Json
 from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
-from gary.core.failover.protocol import Position, Record, first_term
-from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, short_id
+from gary.core.replication.failover.protocol import Position, Record, first_term
+from gary.core.replication.failover.records import Stage, decode_position, decode_record, encode_record, short_id
 from gary.core.replication.operations import DATA_MISSING, Operation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
-from gary.data.snapshots import StoreContents
-from gary.identity import NodeId, Slot
-from gary.reasons import ReasonCode
+from gary.model.identity import NodeId, Slot
+from gary.model.reasons import ReasonCode
 from gary.spec import sources
+from gary.volumes.replication.snapshots import StoreContents
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

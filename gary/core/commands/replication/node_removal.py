@@ -9,11 +9,11 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import may_view
 from gary.core.replication.prediction import Obstacle, fate_of, planned_obstacle, recorded_group
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.promotion_hints import promotion_hint
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.model.promotion_hints import promotion_hint
 from gary.spec import Partition
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.participant import Participant

@@ -5,7 +5,6 @@ Any member plans a promotion, and forwards it to the node that is to become the 
 
 from __future__ import annotations
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
@@ -22,15 +21,16 @@ from gary.core.commands.replication.survey import (
     local_group,
     survey_held,
 )
-from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.memory_needs import group_need
 from gary.core.deployments.scheduling.placement import refusal, requirement
-from gary.core.failover.records import Kind
+from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.host.memory_room import MIB
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.shell_commands import shell_command
+from gary.core.replication.failover.records import Kind
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 
 async def replication(here: CommandedNode, command: Command, deployment: Deployment) -> Json:

@@ -9,12 +9,12 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
-from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.memory_waits import lacking_bytes
 from gary.core.deployments.scheduling.grades import Grade
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.core.deployments.status.memory_waits import lacking_bytes
+from gary.core.deployments.volumes.data_mounts import data_left_behind
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import forward
@@ -24,16 +23,17 @@ from gary.core.commands.replication.survey import (
     survey_held,
     surveys_named,
 )
-from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.failover.protocol import Position, descends
-from gary.core.failover.records import Snapshot, decode_position
 from gary.core.io.snapshot_requests import DeleteSnapshots
+from gary.core.replication.failover.protocol import Position, descends
+from gary.core.replication.failover.records import Snapshot, decode_position
 from gary.core.replication.store.history import is_in_lineage, kept_snapshots
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
-from gary.promotion_hints import promotion_hint
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
+from gary.model.promotion_hints import promotion_hint
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

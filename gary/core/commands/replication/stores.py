@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from gary.core.commands.command import Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
-from gary.core.failover import stages
 from gary.core.io.snapshot_requests import DeleteSnapshots, DiscardLiveData, ListStores, OpenStore, RemoveStore
+from gary.core.replication.failover import stages
 from gary.core.tasks import TaskFailed, wait_for
-from gary.data.snapshots import ListedStore, Store
-from gary.errors import CommandError, ErrorCode
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.text.shell_commands import shell_command
+from gary.volumes.replication.snapshots import ListedStore, Store
 
 _NAME = re.compile(r".+@[0-9a-f]{8}")
 """Matches the name of a store. No volume has ``@`` in its name."""

@@ -6,29 +6,29 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import ask_all
 from gary.core.commands.replication.member_reports import ListedSnapshot, MemberReport, decode, encode, own_report
-from gary.core.deployments.data.replicated_groups import (
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.replication.replicated_groups import (
     GroupSpec,
     is_replicating,
     replicated_groups,
     stored_sources,
     would_split,
 )
-from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.grades import Fitness
-from gary.core.failover.protocol import Record
+from gary.core.replication.failover.protocol import Record
 from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot, index_of, service_of
-from gary.shell_commands import shell_command
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId, Slot, index_of, service_of
+from gary.protocol import operations as ops
 from gary.spec import sources
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group

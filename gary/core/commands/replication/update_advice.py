@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
-from gary.core.deployments.data.data_mounts import share_data
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.updates.replacements import wanted_fingerprint
-from gary.identity import Slot
-from gary.reasons import ReasonCode
+from gary.core.deployments.volumes.data_mounts import share_data
+from gary.model.identity import Slot
+from gary.model.reasons import ReasonCode
 
 RECENT_S = 3600.0
 """For how long an update is suspected of a failure, if the service has been healthy in between."""

@@ -8,7 +8,7 @@ from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_holders import holder_of, valid_holds
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Service
 from gary.spec.floating_addresses import open_ports
 

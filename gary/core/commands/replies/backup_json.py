@@ -8,11 +8,18 @@ from collections.abc import Callable
 from gary.core.backups.coverage import left_out, stopping_services
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data import restores
-from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
+from gary.core.deployments.backups import restores
+from gary.core.deployments.backups.backup_history import (
+    age_s,
+    backup_of,
+    check_age_s,
+    due_at_s,
+    is_overdue,
+    last_record,
+)
 from gary.core.deployments.documents.state import State
-from gary.core.failover.records import short_id
-from gary.identity import Generation, NodeId
+from gary.core.replication.failover.records import short_id
+from gary.model.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
 from gary.spec.repositories import Backend, backend_of
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gary.core.commands.command import Json
-from gary.core.deployments.data.drill_records import last_drills
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import Naming
+from gary.core.deployments.drills.drill_records import last_drills
+from gary.core.deployments.status.problems import Naming
 
 
 def drill_status(state: State, now_s: float, names: Naming) -> Json:

@@ -12,29 +12,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
-from gary import frozen_text
 from gary import spec as specs
-from gary.core.commands import jobs, updates
 from gary.core.commands.command import Json
-from gary.core.commands.replica_addresses import REPLICA
+from gary.core.commands.replies import job_json, update_json
 from gary.core.commands.replies.address_json import address_rows
+from gary.core.commands.replies.replica_addresses import REPLICA
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.data.data_mounts import uncopied_data
-from gary.core.deployments.data.data_places import all_copies, data_names, services_with_anonymous_data, stored_data
-from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
-from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.health.problems import (
-    Naming,
-    is_completed_and_unassigned,
-    is_left_over,
-    start_advice,
-)
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_services import attached_applications
 from gary.core.deployments.networks.traffic_targets import host_rank, reachable
+from gary.core.deployments.replication.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     assignments,
@@ -48,8 +38,18 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.assignment import assignment_of as keeping_of
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Generation, NodeId, Slot, service_of
-from gary.reasons import ReasonCode, code_of, exit_code_of
+from gary.core.deployments.status.problems import (
+    Naming,
+    is_completed_and_unassigned,
+    is_left_over,
+    start_advice,
+)
+from gary.core.deployments.volumes.data_mounts import uncopied_data
+from gary.core.deployments.volumes.data_places import all_copies, data_names, services_with_anonymous_data, stored_data
+from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
+from gary.model import frozen_text
+from gary.model.identity import Generation, NodeId, Slot, service_of
+from gary.model.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Partition, Pin, caches
 from gary.spec.external import PREFIX, external_files
@@ -115,7 +115,7 @@ def report(
                 "restarts": restart_states.get(container.labels.slot, RestartState()).restarts,
                 "ports": [asdict(port) for port in container.ports],
             }
-            for container in updates.current_container_first(state, view.node, containers)
+            for container in update_json.current_container_first(state, view.node, containers)
         ],
         "restarts": {
             slot: restart_state.restarts for slot, restart_state in restart_states.items() if restart_state.restarts
@@ -190,7 +190,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
     updates have completed, and enough members store the document. The run of a scheduled job is not waited for, even
     if its update is.
     """
-    wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
+    wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), job_json.names(state)
     for slot in wanted:
         live = [each for each in live_promises(state, view, slot) if not is_left_over(state, view, each)]
         if not live and is_completed_and_unassigned(state, keeping_of(state, view, slot)):
@@ -201,7 +201,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
             or not (state.is_current(live[0]) or is_update_after_run(state, live[0]))
             or live[0].yielding
             or live[0].reason_code is ReasonCode.STARTED
-            or (service_of(slot) in to_complete and not jobs.has_completed(state, live[0]))
+            or (service_of(slot) in to_complete and not job_json.has_completed(state, live[0]))
         ):
             return False
     surplus = any(
@@ -211,7 +211,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
     )
     return (
         not surplus
-        and not updates.services_being_updated(state, view)
+        and not update_json.services_being_updated(state, view)
         and len(live_members(state, view)) >= resilience(state, view)
     )
 
@@ -281,7 +281,7 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
     """Build one row of ``gary ps``. A completed job counts as ``healthy``, other completed services as ``exited``."""
     assert state.effective is not None
     healthy = healthy_slots(state, view)
-    exited = jobs.exited(state, (keeping_of(state, view, slot) for slot in healthy))
+    exited = job_json.exited(state, (keeping_of(state, view, slot) for slot in healthy))
     claims = _claim_commands(state)
     services = [service for service in state.services.values() if service.name not in claims]
     return {
@@ -332,13 +332,13 @@ def status(
         for assignment in situation.values()
         if assignment.holder is None or is_believed_healthy(assignment.holder, view)
     )
-    exited = Counter(map(service_of, jobs.exited(state, counted)))
-    to_complete, claims = jobs.names(state), _claim_commands(state)
+    exited = Counter(map(service_of, job_json.exited(state, counted)))
+    to_complete, claims = job_json.names(state), _claim_commands(state)
     containers = Counter(
         service_of(row.get("slot", "")) for own in reports.values() for row in own.get("containers", ())
     )
     slots = [
-        {**_slot_row(state, slot, assignment, names, reports), **jobs.progress(state, assignment, to_complete)}
+        {**_slot_row(state, slot, assignment, names, reports), **job_json.progress(state, assignment, to_complete)}
         for slot, assignment in situation.items()
     ]
     slots += [
@@ -381,7 +381,7 @@ def status(
             ),
             key=lambda failure: -failure.get("at", 0.0),
         ),
-        "updates": updates.updates(state, view),
+        "updates": update_json.updates(state, view),
         "rolled_back_from": next((stamp(rollback.origin) for rollback in state.rolled_back.values()), None),
         "unlisted": dict(unlisted),
         "ingress": [
@@ -467,7 +467,7 @@ def missing(
             if (
                 assignment.places
                 and slot not in replicated
-                and service_of(slot) not in jobs.names(state)  # Another host would not help a failed migration.
+                and service_of(slot) not in job_json.names(state)  # Another host would not help a failed migration.
                 and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
             ):
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
@@ -578,7 +578,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
     errors = (error for error in _node_errors(state, promise, node_report) if error not in reason)
-    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *errors)
+    reasons = (reason, job_json.hint(state, promise) if keeps_exiting else "", *errors)
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),

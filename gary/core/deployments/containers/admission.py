@@ -28,7 +28,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.memory_needs import is_added, measured_bytes, slot_requirement
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal
 from gary.core.host.resources import AvailableResources
-from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot
+from gary.model.identity import Claim, DeploymentId, Generation, NodeId, Slot
 from gary.runtime.base import ContainerState
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from gary.cluster_socket.base import is_sticky
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import may_overlap
@@ -20,7 +19,8 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import current_slots, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId, Slot, service_of
+from gary.model.identity import DeploymentId, Slot, service_of
+from gary.network.cluster_socket.base import is_sticky
 from gary.runtime.base import Container, ContainerState, Health
 
 DRAIN_S = 2.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 from gary import spec as specs
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot, index_of, service_of
+from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.network.base import default_host_name
 from gary.spec import Service
 from gary.spec.hostnames import has_default_hostname

@@ -10,11 +10,11 @@ from gary.core.deployments.containers.reconciler import (
     Start,
     Stop,
 )
-from gary.core.deployments.data.data_check import missing_data
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.node_interface import MemberNode
-from gary.identity import DeploymentId, Generation, Slot, index_of, service_of
+from gary.core.deployments.volumes.data_check import missing_data
+from gary.model.identity import DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, Labels, StartRequest
 from gary.spec import Service
 from gary.spec.host_data import written_data

@@ -13,8 +13,8 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
-from gary.identity import Slot, service_of
-from gary.reasons import ReasonCode, waiting_for
+from gary.model.identity import Slot, service_of
+from gary.model.reasons import ReasonCode, waiting_for
 from gary.runtime.base import ContainerState
 from gary.spec import Condition, Dependency
 from gary.spec.hooks import exclusive_hook, owner_of

@@ -17,17 +17,17 @@ from enum import IntEnum
 from gary.core.deployments.containers.dependencies import has_been_healthy, waiting_reason
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.containers.restart_backoff import RestartState, reset
-from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.identity import Slot, service_of
-from gary.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
+from gary.model.identity import Slot, service_of
+from gary.model.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Condition, Dependency, Partition
 

@@ -9,8 +9,8 @@ from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
 from gary.core.deployments.updates.replacements import wanted_fingerprint
-from gary.identity import NodeId, Slot, service_of
-from gary.reasons import awaits_dependencies
+from gary.model.identity import NodeId, Slot, service_of
+from gary.model.reasons import awaits_dependencies
 
 
 def record_terminal_status(

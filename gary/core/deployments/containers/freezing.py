@@ -17,14 +17,14 @@ import math
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
-from gary import frozen_text
-from gary.core.deployments.data.data_moves import as_paused
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
+from gary.core.deployments.volumes.data_moves import as_paused
 from gary.core.io.fence_requests import FreezeContainer
-from gary.identity import DeploymentId, Slot
-from gary.reasons import ReasonCode
+from gary.model import frozen_text
+from gary.model.identity import DeploymentId, Slot
+from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Healthcheck, MountType, Service
 from gary.spec.host_data import written_data

@@ -15,12 +15,12 @@ from collections.abc import Mapping
 
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import compose_name, container_name
-from gary.core.deployments.data.data_places import all_copies, stored_data
-from gary.core.deployments.data.home_nodes import works_with_data
-from gary.core.deployments.data.hostname_records import ASSUMED, HostnameRecord
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, State
-from gary.identity import NodeId, Slot
+from gary.core.deployments.volumes.data_places import all_copies, stored_data
+from gary.core.deployments.volumes.home_nodes import works_with_data
+from gary.core.deployments.volumes.hostname_records import ASSUMED, HostnameRecord
+from gary.model.identity import NodeId, Slot
 from gary.network.base import default_host_name
 from gary.runtime.base import Container
 from gary.spec.hostnames import has_default_hostname, is_hostname

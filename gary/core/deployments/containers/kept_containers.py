@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
-from gary.core.deployments.data.home_nodes import home_of, network_owner
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
@@ -21,7 +20,8 @@ from gary.core.deployments.networks.attachments import NetworkAttachments, netwo
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, is_wanted, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId, NodeId, Slot, service_of
+from gary.core.deployments.volumes.home_nodes import home_of, network_owner
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 
 STOPPED_FOR_BACKUP = "stopped for a backup"

@@ -13,17 +13,17 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from gary.core.deployments.backups.restores import RESTORING
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.restart_backoff import run_id
-from gary.core.deployments.data.restores import RESTORING
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.scheduling.handover import EXITED
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.identity import DeploymentId, Generation, Slot, service_of
-from gary.reasons import STOPPED_BY_HAND, ReasonCode
+from gary.model.identity import DeploymentId, Generation, Slot, service_of
+from gary.model.reasons import STOPPED_BY_HAND, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, Service, fingerprint
 from gary.spec.restarts import is_restarted_since

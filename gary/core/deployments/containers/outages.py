@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.deployments.containers.restart_backoff import RestartState, engine_lost, interrupted
-from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -20,8 +19,9 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.identity import Slot, service_of
-from gary.reasons import ReasonCode
+from gary.core.deployments.volumes.home_nodes import home_of
+from gary.model.identity import Slot, service_of
+from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, RestartPolicy
 

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from functools import partial
 from posixpath import commonpath, normpath
 
-from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.io.io_requests import FindOutsideWrites
-from gary.identity import DeploymentId, Slot, is_one_off
-from gary.problem_codes import ProblemCode
+from gary.model.identity import DeploymentId, Slot, is_one_off
+from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
 from gary.spec.host_data import is_within

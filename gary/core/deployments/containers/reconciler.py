@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gary import frozen_text, reasons
 from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartState, run_id, settles_at_s
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.identity import Slot, service_of
-from gary.reasons import ReasonCode
+from gary.model import frozen_text, reasons
+from gary.model.identity import Slot, service_of
+from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 

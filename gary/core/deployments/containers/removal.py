@@ -19,8 +19,8 @@ from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
-from gary.identity import DeploymentId, NodeId, Slot, service_of
-from gary.reasons import STOPPED, ReasonCode
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
+from gary.model.reasons import STOPPED, ReasonCode
 from gary.runtime.base import ContainerState
 from gary.spec import Service
 

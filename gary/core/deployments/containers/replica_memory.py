@@ -23,7 +23,7 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, MemorySample
 from gary.core.io.io_requests import SetOomVictims
-from gary.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
 
 STEP_BYTES = 16 * MIB

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
-from gary import frozen_text, reasons
+from gary.model import frozen_text, reasons
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy
 from gossip.backoff import Backoff

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.data.data_findings import DataFinding
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.identity import NodeId
-from gary.problem_codes import ProblemCode
+from gary.core.deployments.volumes.data_findings import DataFinding
+from gary.model.identity import NodeId
+from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container, ContainerState
 from gary.runtime.other_containers import SHARES_DATA, OtherWriter, is_instance
-from gary.shell_commands import shell_command
 from gary.spec import Mount, MountType, Service
+from gary.text.shell_commands import shell_command
 
 FINDINGS_MAX = 10
 _NAME_LENGTH_MAX = 100

@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.reconciler import by_slot
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.identity import Claim, NodeId, service_of
+from gary.model.identity import Claim, NodeId, service_of
 from gary.runtime.base import Container, ContainerState
 
 

@@ -14,8 +14,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary import frozen_text
 from gary import spec as specs
+from gary.core.deployments.backups.restores import RESTORING, waiting_slots, while_restoring
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.connection_draining import Drains
 from gary.core.deployments.containers.container_operations import ContainerOperations
@@ -48,19 +48,6 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
-from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.data_moves import awaits_switch, paused_slots
-from gary.core.deployments.data.data_places import data_on
-from gary.core.deployments.data.home_nodes import (
-    home_of,
-    recorded_home_nodes,
-    uses_data,
-    works_with_data,
-)
-from gary.core.deployments.data.home_records import give_way, record_home
-from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, group_with
-from gary.core.deployments.data.restores import RESTORING, waiting_slots, while_restoring
-from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
@@ -76,6 +63,7 @@ from gary.core.deployments.networks.routing import valid_ports
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
+from gary.core.deployments.replication.replicated_groups import STOPPED_FOR_RESTORE, group_with
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
     is_apart_from_its_address,
@@ -96,9 +84,21 @@ from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.host_faults import HostFault
-from gary.identity import DeploymentId, Slot, is_one_off, service_of
-from gary.reasons import waiting_for
+from gary.core.deployments.volumes.data_check import missing_data
+from gary.core.deployments.volumes.data_moves import awaits_switch, paused_slots
+from gary.core.deployments.volumes.data_places import data_on
+from gary.core.deployments.volumes.home_nodes import (
+    home_of,
+    recorded_home_nodes,
+    uses_data,
+    works_with_data,
+)
+from gary.core.deployments.volumes.home_records import give_way, record_home
+from gary.core.deployments.volumes.stopped_slots import clear_old_marks, mark_if_stopped
+from gary.model import frozen_text
+from gary.model.host_faults import HostFault
+from gary.model.identity import DeploymentId, Slot, is_one_off, service_of
+from gary.model.reasons import waiting_for
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, Service
 

@@ -17,7 +17,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 from gary.core.deployments.containers.reconciler import Containers, promised_container
-from gary.core.deployments.data.take_over_records import TakeOver
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
@@ -26,10 +25,11 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_wanted, reason_to_withdraw
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.take_over_records import TakeOver
 from gary.core.host.host_policy import Access
 from gary.core.io.base import IoRequest
 from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, OtherContainer
 from gary.spec import Service, Spec

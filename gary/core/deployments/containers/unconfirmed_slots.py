@@ -9,11 +9,11 @@ import math
 from collections.abc import Iterable
 
 from gary.core.deployments.containers.reconciler import Containers
-from gary.core.deployments.data.home_nodes import places
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Slot
+from gary.core.deployments.volumes.home_nodes import places
+from gary.model.identity import Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, Service
 

@@ -54,15 +54,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from crdt import Replica
-from gary import formats
-from gary.core.deployments.data import backup_records
-from gary.core.deployments.data.drill_records import decode_drill
-from gary.core.deployments.data.lineage_records import decode_lineage
-from gary.core.deployments.data.move_records import (
-    decode_move,
-    decode_reply,
-)
-from gary.core.deployments.data.take_over_records import decode_take_over
+from gary.core.deployments.backups import backup_records
+from gary.core.deployments.backups.lineage_records import decode_lineage
 from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
@@ -149,14 +142,21 @@ from gary.core.deployments.documents.state import (
     Role,
     State,
 )
+from gary.core.deployments.drills.drill_records import decode_drill
 from gary.core.deployments.generations.adjustment_records import decode_adjustment
 from gary.core.deployments.generations.generation_numbers import decode_numbering
 from gary.core.deployments.generations.history_records import decode_history
 from gary.core.deployments.jobs.run_records import decode_runs
 from gary.core.deployments.networks.address_holds import decode_hold
 from gary.core.deployments.scheduling.memory_records import decode_memory
-from gary.core.failover.records import decode_entry
-from gary.identity import NodeId, slot_order
+from gary.core.deployments.volumes.move_records import (
+    decode_move,
+    decode_reply,
+)
+from gary.core.deployments.volumes.take_over_records import decode_take_over
+from gary.core.replication.failover.records import decode_entry
+from gary.model import formats
+from gary.model.identity import NodeId, slot_order
 
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024

@@ -53,7 +53,7 @@ from gary.core.deployments.documents.fact_values import NOBODY, generation_in, i
 from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
-from gary.identity import Generation, NodeId, Slot, rendezvous
+from gary.model.identity import Generation, NodeId, Slot, rendezvous
 from gary.spec import Spec
 
 CHANGES_PER_EPOCH = 1000

@@ -65,7 +65,7 @@ from typing import TypeGuard
 import msgpack
 
 from crdt import Replica
-from gary.core.stored.stored_records import unpack_or_none
+from gary.core.storage.stored_records import unpack_or_none
 
 BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED, SPECS, VERDICTS = MAPS = (
     "breaks",

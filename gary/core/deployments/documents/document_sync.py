@@ -30,9 +30,9 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.messaging.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
-from gary.core.stored.write_queue import After, WriteQueue
+from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 
 BOOT_GRACE_S = 3.0

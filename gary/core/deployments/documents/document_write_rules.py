@@ -6,7 +6,7 @@ from crdt import Permit
 from gary.core.deployments.documents.document_entries import CARRIED, EPOCH, META, decode_carried, decode_number
 from gary.core.deployments.documents.fact_values import granter_of, role_in
 from gary.core.deployments.documents.state import Role
-from gary.identity import NODE_ID_SIZE_BYTES, NodeId
+from gary.model.identity import NODE_ID_SIZE_BYTES, NodeId
 
 
 def author_of(actor: bytes) -> NodeId:

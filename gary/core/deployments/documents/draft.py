@@ -5,22 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Container, Mapping, Sequence
 
-from gary import roles
 from gary import spec as specs
-from gary.core.deployments.data import backup_records
-from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
-from gary.core.deployments.data.data_findings import DataFinding, encode_findings
-from gary.core.deployments.data.drill_records import DrillRecord, encode_drill
-from gary.core.deployments.data.hostname_records import HostnameRecord
-from gary.core.deployments.data.lineage_records import Lineage, encode_lineage
-from gary.core.deployments.data.move_records import (
-    DataMove,
-    MoveReply,
-    encode_move,
-    encode_reply,
-)
-from gary.core.deployments.data.take_over_records import TakeOver, encode_take_over
-from gary.core.deployments.data.volume_locations import Location
+from gary.core.deployments.backups import backup_records
+from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.backups.lineage_records import Lineage, encode_lineage
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
     ADJUSTMENTS,
@@ -94,6 +82,7 @@ from gary.core.deployments.documents.state import (
     TerminalStatus,
     UpdateStatus,
 )
+from gary.core.deployments.drills.drill_records import DrillRecord, encode_drill
 from gary.core.deployments.generations.adjustment_records import Adjustment, encode_adjustment
 from gary.core.deployments.generations.generation_numbers import encode_numbering
 from gary.core.deployments.generations.history_records import HistoryRecord, encode_history
@@ -109,8 +98,19 @@ from gary.core.deployments.networks.addresses import (
 )
 from gary.core.deployments.networks.routing import encode_routing
 from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
-from gary.core.failover.records import GroupEntry, encode_entry
-from gary.identity import Claim, Generation, NodeId, Slot
+from gary.core.deployments.volumes.data_findings import DataFinding, encode_findings
+from gary.core.deployments.volumes.hostname_records import HostnameRecord
+from gary.core.deployments.volumes.move_records import (
+    DataMove,
+    MoveReply,
+    encode_move,
+    encode_reply,
+)
+from gary.core.deployments.volumes.take_over_records import TakeOver, encode_take_over
+from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.replication.failover.records import GroupEntry, encode_entry
+from gary.model import roles
+from gary.model.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Spec
 
 

@@ -8,11 +8,8 @@ from typing import Any
 
 import msgpack
 
-from gary import roles
 from gary import spec as specs
-from gary.core.deployments.data.data_findings import DataFinding, decode_findings
-from gary.core.deployments.data.hostname_records import HostnameRecord
-from gary.core.deployments.data.volume_locations import Location
+from gary.core.access.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.core.deployments.documents.document_entries import (
     ROLLBACKS,
     SUPERSEDED,
@@ -46,8 +43,11 @@ from gary.core.deployments.networks.addresses import (
     parse_range,
 )
 from gary.core.deployments.networks.routing import decode_routing, valid_ports
-from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
-from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
+from gary.core.deployments.volumes.data_findings import DataFinding, decode_findings
+from gary.core.deployments.volumes.hostname_records import HostnameRecord
+from gary.core.deployments.volumes.volume_locations import Location
+from gary.model import roles
+from gary.model.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
 from gary.spec import Spec
 from gary.spec.hostnames import is_hostname
 from gary.spec.limits import HOST_NAME, NAME

@@ -10,11 +10,11 @@ their nodes as homes, because the slot may have moved since the copy was last sy
 
 from __future__ import annotations
 
-from gary import formats
-from gary.core.deployments.data.home_nodes import GUESSED_TURN
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Move, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.home_nodes import GUESSED_TURN
+from gary.model import formats
 
 
 def raise_format(state: State, draft: Draft) -> None:

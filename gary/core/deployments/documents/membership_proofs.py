@@ -20,7 +20,7 @@ import hashlib
 from collections.abc import Collection
 
 from gary.core.deployments.documents.state import State
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 PROOF_SIZE_BYTES = 16
 _PERSON = b"gary knows"

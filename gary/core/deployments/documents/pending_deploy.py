@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from gary import formats
 from gary import spec as specs
-from gary.core.stored import stored_records
-from gary.identity import Generation
+from gary.core.storage import stored_records
+from gary.model import formats
+from gary.model.identity import Generation
 from gary.spec import Spec, SpecError
 
 

@@ -12,18 +12,10 @@ from enum import StrEnum
 from functools import cached_property
 from itertools import islice
 
-from gary import formats, roles
 from gary import spec as specs
-from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
-from gary.core.deployments.data.data_findings import DataFinding
-from gary.core.deployments.data.drill_records import DrillRecord
-from gary.core.deployments.data.hostname_records import HostnameRecord
-from gary.core.deployments.data.lineage_records import Lineage
-from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
-from gary.core.deployments.data.take_over_records import TakeOver, unfinished
-from gary.core.deployments.data.volume_locations import Home as Home
-from gary.core.deployments.data.volume_locations import Location, VolumeLocations
-from gary.core.deployments.data.volume_locations import Move as Move
+from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.backups.lineage_records import Lineage
+from gary.core.deployments.drills.drill_records import DrillRecord
 from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.external_secret_values import origins
 from gary.core.deployments.generations.generation_numbers import Numbering
@@ -41,9 +33,17 @@ from gary.core.deployments.networks.addresses import (
     networks_of,
 )
 from gary.core.deployments.scheduling.memory_records import MemoryRecord
-from gary.core.failover.records import GroupEntry
-from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
-from gary.reasons import ReasonCode, code_of
+from gary.core.deployments.volumes.data_findings import DataFinding
+from gary.core.deployments.volumes.hostname_records import HostnameRecord
+from gary.core.deployments.volumes.move_records import DataMove, DataMoves, MoveReply
+from gary.core.deployments.volumes.take_over_records import TakeOver, unfinished
+from gary.core.deployments.volumes.volume_locations import Home as Home
+from gary.core.deployments.volumes.volume_locations import Location, VolumeLocations
+from gary.core.deployments.volumes.volume_locations import Move as Move
+from gary.core.replication.failover.records import GroupEntry
+from gary.model import formats, roles
+from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
+from gary.model.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.drills import Drill, drill_of
@@ -216,7 +216,7 @@ class State:
     """The contents of a deployment's document as one immutable value. Nodes with the same changes get the same value.
 
     ``superseded``: earlier generations whose specs were discarded. ``format``: the document's format version (see
-    ``gary.formats``).
+    ``gary.model.formats``).
     """
 
     specs: Mapping[Generation, Spec] = field(default_factory=dict)

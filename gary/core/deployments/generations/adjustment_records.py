@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from gary.identity import Generation
+from gary.model.identity import Generation
 
 _CLOCK_MAX = 2**62
 

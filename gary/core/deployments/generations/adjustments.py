@@ -14,11 +14,11 @@ from itertools import groupby
 from typing import Final
 
 from gary import spec as specs
-from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS, is_same_version
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import Service, Spec, SpecError, stops
 from gary.spec.replica_data import divided_data_faults
 

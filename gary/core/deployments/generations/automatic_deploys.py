@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.generations.adjustments import MERGE, due_merge
@@ -19,8 +18,9 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.rollbacks import rollback_plan
-from gary.core.stored import stored_records
-from gary.identity import DeploymentId, Generation, rendezvous
+from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
+from gary.core.storage import stored_records
+from gary.model.identity import DeploymentId, Generation, rendezvous
 from gary.spec import Spec, SpecError
 from gary.spec.external import external_files
 

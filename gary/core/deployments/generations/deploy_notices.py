@@ -6,7 +6,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import REMOVED, SPECS, Place
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
-from gary.identity import Generation
+from gary.model.identity import Generation
 
 CLOCK_TOLERANCE_S = 60.0
 

@@ -11,7 +11,7 @@ import hashlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import File, Payload, Service, Spec
 from gary.spec.external import external_files, with_external_backup_secret, with_external_files
 from gary.spec.revisions import revised

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from gary.core.deployments.documents.state import State
-from gary.identity import Generation, next_clock
+from gary.model.identity import Generation, next_clock
 
 _MILLISECOND: Final = 1 << 16
 _STEPS: Final = {"secret": _MILLISECOND >> 6, "rollback": _MILLISECOND}

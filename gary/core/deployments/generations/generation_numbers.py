@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gary.core.deployments.documents.document_entries import COUNT_MAX
-from gary.identity import Generation
+from gary.model.identity import Generation
 
 
 @dataclass(frozen=True, slots=True)

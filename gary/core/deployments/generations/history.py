@@ -15,7 +15,7 @@ from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
 from gary.core.deployments.scheduling.assignment import wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import Spec
 from gary.spec.changes import Action
 

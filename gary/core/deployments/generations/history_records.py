@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.identity import Generation
+from gary.model.identity import Generation
 
 
 class Outcome(StrEnum):

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.data.data_places import stored_data
-from gary.core.deployments.data.home_nodes import slots_on_same_host
-from gary.core.deployments.data.replicated_groups import group_with
-from gary.core.deployments.data.run_volumes import node_with
-from gary.core.deployments.data.volume_locations import overlaps
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.assignment import live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot, index_of, service_of, slot_order
+from gary.core.deployments.volumes.data_places import stored_data
+from gary.core.deployments.volumes.home_nodes import slots_on_same_host
+from gary.core.deployments.volumes.run_volumes import node_with
+from gary.core.deployments.volumes.volume_locations import overlaps
+from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, drills, has_home, sources
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started

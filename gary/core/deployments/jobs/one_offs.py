@@ -16,16 +16,25 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import count
 
+from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.deployments.containers.container_operations import DEFAULT_GRACE_S, ContainerOperations
-from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
+from gary.core.deployments.volumes.data_check import missing_data
+from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.io.io_requests import RemoveVolume
-from gary.core.trust.hold_texts import ON_HOLD
-from gary.identity import ONE_OFF_INDEX, ONE_OFF_SUFFIX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
+from gary.model.identity import (
+    ONE_OFF_INDEX,
+    ONE_OFF_SUFFIX,
+    Claim,
+    DeploymentId,
+    Slot,
+    index_of,
+    is_one_off,
+    service_of,
+)
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import EndpointMode, Network, Service
 

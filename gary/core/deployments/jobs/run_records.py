@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from gary.identity import Generation, NodeId, Slot, is_node_id
+from gary.model.identity import Generation, NodeId, Slot, is_node_id
 from gary.spec.limits import UNIX_TIME_MAX_S
 
 RUNS_KEPT = 5

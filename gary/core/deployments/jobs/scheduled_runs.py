@@ -14,7 +14,7 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot, index_of, service_of
+from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Spec
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from gary import reasons
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.dependencies import awaited
 from gary.core.deployments.containers.outages import engine_down_since
@@ -36,8 +35,9 @@ from gary.core.deployments.jobs.scheduled_runs import (
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, UncopiedResult
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.host_faults import HostFault
-from gary.identity import DeploymentId, Slot
+from gary.model import reasons
+from gary.model.host_faults import HostFault
+from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
 from gary.spec.schedules import CATCH_UP_S, next_time_s
 

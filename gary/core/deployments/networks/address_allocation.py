@@ -22,7 +22,7 @@ from gary.core.deployments.networks.addresses import (
     subnet_of,
 )
 from gary.core.deployments.networks.range_set import RangeSet
-from gary.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot
 
 
 def is_occupied(network: IPv4Network, occupied: Iterable[IPv4Network]) -> bool:

@@ -42,7 +42,7 @@ from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.networks.virtual_claims import virtual_claims
 from gary.core.deployments.scheduling.assignment import failover_order
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot, is_one_off, slot_order
+from gary.model.identity import NodeId, Slot, is_one_off, slot_order
 from gary.spec import Service
 
 ATTEMPTS_MAX = 8

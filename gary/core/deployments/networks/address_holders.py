@@ -19,8 +19,8 @@ from gary.core.deployments.scheduling.assignment import live_members, live_promi
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.suitability import fault_fitness
-from gary.host_faults import HostFault
-from gary.identity import NodeId, rendezvous, service_of
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId, rendezvous, service_of
 from gary.spec import Service
 from gary.spec.floating_addresses import needs_local_replica
 

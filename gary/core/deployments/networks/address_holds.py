@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from gary.identity import NodeId, is_node_id
+from gary.model.identity import NodeId, is_node_id
 from gary.spec.floating_addresses import checked_address
 
 PROBLEM_LENGTH_MAX = 300

@@ -10,7 +10,7 @@ from functools import lru_cache
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import PromiseState, Stage, State
-from gary.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Order, Service
 
 _MARK = "@"

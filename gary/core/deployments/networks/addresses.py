@@ -22,7 +22,7 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
 from gary.core.deployments.networks.routing import Routing
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK, RuntimeName, Service, Spec
 from gary.spec.networks import PRIVATE
 

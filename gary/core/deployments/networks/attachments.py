@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.reconciler import Containers, promised_container
-from gary.core.deployments.data.home_nodes import network_owner
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
@@ -21,9 +20,10 @@ from gary.core.deployments.networks.dns_records import short_names
 from gary.core.deployments.networks.host_networks import addresses_of, attachments, network_id
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
+from gary.core.deployments.volumes.home_nodes import network_owner
 from gary.core.io.io_requests import IoFailure
-from gary.identity import DeploymentId, Slot
-from gary.reasons import NO_SUBNET, waiting_for
+from gary.model.identity import DeploymentId, Slot
+from gary.model.reasons import NO_SUBNET, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
 

@@ -24,7 +24,7 @@ from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.networks.network_services import Addresses, NetworkService, best_addresses
 from gary.core.deployments.networks.traffic_targets import is_reachable, is_second_copy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Slot, index_of
+from gary.model.identity import Slot, index_of
 from gary.network.base import LABEL_LENGTH_MAX
 from gary.spec import Service
 from gary.spec.name_clashes import qualified_name

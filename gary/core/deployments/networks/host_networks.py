@@ -22,7 +22,7 @@ from gary.core.deployments.networks.network_shares import Shared, Shares, shares
 from gary.core.deployments.networks.per_client_dns import ClientNames
 from gary.core.deployments.networks.standings import standings
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
 from gary.runtime.base import Attachment
 from gary.spec import DEFAULT_NETWORK, Service

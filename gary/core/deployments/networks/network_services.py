@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache
 
+from gary.core.deployments.backups.restores import refuses_clients
 from gary.core.deployments.containers.container_names import host_name, kept_hostname
-from gary.core.deployments.data.restores import refuses_clients
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.address_keys import address_key, address_keys, slot_at, version
 from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
@@ -20,8 +20,8 @@ from gary.core.deployments.networks.traffic_targets import host_rank, is_second_
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
-from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
-from gary.reasons import NO_LEASE, ReasonCode
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of, slot_order
+from gary.model.reasons import NO_LEASE, ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Mode, Network, Service
 
 Addresses = Mapping[tuple[NodeId, Slot], str]

@@ -12,7 +12,7 @@ from gary.core.deployments.networks.address_keys import slot_at
 from gary.core.deployments.networks.addresses import APPLICATION_ID_LENGTH, shared_slot
 from gary.core.deployments.networks.dns_records import domain_of, numbered_name, short_names
 from gary.core.deployments.networks.network_services import Addresses, virtual_addresses
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK
 
 

@@ -34,7 +34,7 @@ from gary.core.deployments.networks.network_services import (
 )
 from gary.core.deployments.networks.network_shares import Shares
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Slot
+from gary.model.identity import Slot
 from gary.spec import Service
 from gary.spec.name_clashes import qualified_name
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import slot_at
 from gary.core.deployments.networks.dns_records import domain_of
@@ -13,7 +12,8 @@ from gary.core.deployments.networks.network_services import NetworkService, serv
 from gary.core.deployments.networks.routing import Routing, routing_of
 from gary.core.deployments.networks.traffic_targets import may_run, reachable
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, index_of, is_one_off, service_of
+from gary.model.identity import NodeId, index_of, is_one_off, service_of
+from gary.network.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
 from gary.spec.routing_labels import Labels, routing_labels
 
 

@@ -34,8 +34,8 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import fault_objection
-from gary.identity import DeploymentId, Generation, NodeId, Slot
-from gary.reasons import NO_SUBNET, full_network_in
+from gary.model.identity import DeploymentId, Generation, NodeId, Slot
+from gary.model.reasons import NO_SUBNET, full_network_in
 from gary.spec import Service
 
 STABLE_S = 10.0

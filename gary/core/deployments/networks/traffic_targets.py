@@ -5,8 +5,8 @@ from __future__ import annotations
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import NodeId, Slot
-from gary.reasons import ReasonCode
+from gary.model.identity import NodeId, Slot
+from gary.model.reasons import ReasonCode
 
 
 def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:

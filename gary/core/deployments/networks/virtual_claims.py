@@ -14,7 +14,7 @@ from itertools import chain
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import VirtualClaim, networks_of, position_of, rotated
-from gary.identity import NodeId, service_of
+from gary.model.identity import NodeId, service_of
 
 
 def virtual_claims(state: State, network: str, node: NodeId) -> tuple[VirtualClaim, ...]:

@@ -15,7 +15,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.data.data_places import (
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.scheduling.cluster_view import BootEpochs, ClusterView
+from gary.core.deployments.scheduling.faulty_hosts import is_movable, writes_data
+from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
+from gary.core.deployments.volumes.data_places import (
     assigned_node,
     data_on,
     is_abandoned,
@@ -23,7 +27,7 @@ from gary.core.deployments.data.data_places import (
     stored_data,
     volume_nodes,
 )
-from gary.core.deployments.data.home_nodes import (
+from gary.core.deployments.volumes.home_nodes import (
     follows_owner,
     home_of,
     is_stateful,
@@ -33,12 +37,8 @@ from gary.core.deployments.data.home_nodes import (
     reserved_for,
     slots_on_same_host,
 )
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.scheduling.cluster_view import BootEpochs, ClusterView
-from gary.core.deployments.scheduling.faulty_hosts import is_movable, writes_data
-from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
-from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
-from gary.reasons import ReasonCode
+from gary.model.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
+from gary.model.reasons import ReasonCode
 from gary.spec import Mode, is_choosy
 from gary.spec.limits import RESILIENCE_DEFAULT
 

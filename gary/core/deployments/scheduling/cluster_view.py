@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
-from gary.host_faults import HostFault, Overload
-from gary.identity import NodeId
+from gary.model.host_faults import HostFault, Overload
+from gary.model.identity import NodeId
 from gary.spec import Service
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Mode, Service, has_home, sources
 from gary.spec.host_data import is_anonymous, source_of
 

@@ -6,8 +6,6 @@ from collections.abc import Callable
 
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
-from gary.core.deployments.data.anonymous_volumes import bind_to_lost_node
-from gary.core.deployments.data.run_volumes import run_data_on
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import GONE, Role, State
@@ -15,7 +13,9 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import DeploymentId, NodeId, rendezvous
+from gary.core.deployments.volumes.anonymous_volumes import bind_to_lost_node
+from gary.core.deployments.volumes.run_volumes import run_data_on
+from gary.model.identity import DeploymentId, NodeId, rendezvous
 
 IDLE_MEMBER_S = 30.0
 """How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""

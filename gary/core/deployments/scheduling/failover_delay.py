@@ -21,7 +21,7 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.messaging.messages import ContactAnswer, ContactQuery
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 NON_MEMBERS_QUERIED_MAX = 3
 """How many other nodes are queried about an unreachable node if the deployment has no other live member."""

@@ -6,15 +6,15 @@ fault takes new work only if no other can. So a fault on all hosts moves nothing
 
 from __future__ import annotations
 
-from gary.core.deployments.data.home_nodes import is_stateful, slots_on_same_host
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import fault_fitness, faults_for
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.host_faults import HostFault
-from gary.identity import NodeId
-from gary.reasons import ReasonCode
+from gary.core.deployments.volumes.home_nodes import is_stateful, slots_on_same_host
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
+from gary.model.reasons import ReasonCode
 from gary.spec import Mode, RestartCondition, Service, sources
 
 _BLOCKING_UPDATES = (HostFault.ENGINE_NOT_RESPONDING, HostFault.CANNOT_START_CONTAINERS, HostFault.STATE_UNWRITABLE)

@@ -17,8 +17,6 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot, promised_container
-from gary.core.deployments.data.data_places import is_abandoned, stored_data
-from gary.core.deployments.data.home_nodes import group_of, home_of, is_stateful, may_adopt, places
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import open_run
 from gary.core.deployments.networks.traffic_targets import serves
@@ -30,7 +28,9 @@ from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_da
 from gary.core.deployments.scheduling.faulty_hosts import has_better_node, is_movable
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.identity import Slot, service_of, slot_order
+from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, places
+from gary.model.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
 from gary.spec.caches import is_cache
 

@@ -20,7 +20,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.departure import Departure
 from gary.core.deployments.scheduling.volunteer_search import Placement
 from gary.core.messaging.messages import Invitation, OrphanQuery, Released
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot
 
 RESEND_INTERVAL_S = 5.0
 """The minimum interval between resending the document to a member that has lost it."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES, requirement
+from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, combined
 from gary.core.host.resources import Requirement
-from gary.identity import Slot, service_of
+from gary.model.identity import Slot, service_of
 
 UNKNOWN_BYTES = 256 * MIB
 """The guess for a replica that has not run yet. It spreads deploys that come faster than their measurements."""

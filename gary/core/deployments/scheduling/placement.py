@@ -18,7 +18,7 @@ from gary.core.host.capabilities import Capabilities, needs_gpus
 from gary.core.host.host_policy import ONLY_VOTES, host_use
 from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, combined, memory_ranks
 from gary.core.host.resources import AvailableResources, Requirement
-from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
+from gary.model.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.floating_addresses import lan_addresses, needs_local_replica
 from gary.spec.platforms import architecture

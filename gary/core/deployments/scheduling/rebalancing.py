@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gary.core.cluster import Cluster
-from gary.core.deployments.data.home_nodes import follows_owner, is_stateful, slots_on_same_host
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.node_interface import PrivateNetworks
@@ -32,9 +30,11 @@ from gary.core.deployments.scheduling.placement import (
 from gary.core.deployments.scheduling.replica_counts import ReplicaCounts
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.volumes.home_nodes import follows_owner, is_stateful, slots_on_same_host
 from gary.core.host.memory_room import LOAD_STEP, MemoryNeed
 from gary.core.host.resources import AvailableResources
-from gary.identity import NodeId, Slot, service_of
+from gary.core.nodes.cluster import Cluster
+from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Service, needs_network
 
 Rooms = Mapping[NodeId, AvailableResources]

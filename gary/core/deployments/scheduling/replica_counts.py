@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
-from gary.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Service
 
 DEPLOYMENT = ""

@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Protocol
 
-from gary.core.deployments.data.data_mounts import share_data
-from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
@@ -29,9 +27,11 @@ from gary.core.deployments.scheduling.placement import (
     requirement,
     supports,
 )
+from gary.core.deployments.volumes.data_mounts import share_data
+from gary.core.deployments.volumes.data_places import data_on
 from gary.core.host.resources import AvailableResources
-from gary.host_faults import Condition, HostFault
-from gary.identity import NodeId, Slot, service_of
+from gary.model.host_faults import Condition, HostFault
+from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import RuntimeName, Service, needs_network
 
 TOO_OLD = "the node's Gary version is too old to read the deployment"

@@ -18,8 +18,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gary.core.deployments.containers.kept_containers import keepers
-from gary.core.deployments.data.data_places import stored_data
-from gary.core.deployments.data.home_nodes import group_of, home_of, places, uses_data
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
@@ -60,10 +58,12 @@ from gary.core.deployments.scheduling.placement import (
 from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
 from gary.core.deployments.scheduling.zones import SEARCH_INTERVAL_S, STEADY_S, ZoneSearch
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.volumes.data_places import stored_data
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, places, uses_data
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
-from gary.core.node_profile import MEMORY_STEP_BYTES
-from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
+from gary.core.nodes.node_profile import MEMORY_STEP_BYTES
+from gary.model.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import Service, needs_network
 from gossip.backoff import Backoff
 

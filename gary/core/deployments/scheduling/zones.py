@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from gary.core.host.resources import AvailableResources
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gossip.backoff import Backoff
 
 STEADY_S = 30.0

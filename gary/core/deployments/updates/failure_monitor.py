@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from gary import frozen_text
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State, UpdateStatus
@@ -18,8 +17,9 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
 from gary.core.deployments.updates.replica_order import delay_s
 from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
-from gary.identity import Generation, Slot
-from gary.reasons import ReasonCode
+from gary.model import frozen_text
+from gary.model.identity import Generation, Slot
+from gary.model.reasons import ReasonCode
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ from gary import spec as specs
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import earlier_versions, past_outcome
 from gary.core.deployments.generations.history_records import Outcome
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import File, Spec
 from gary.spec.external import external_files, with_external_files
 from gary.spec.files import FileKind

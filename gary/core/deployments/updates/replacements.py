@@ -14,8 +14,8 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replica_order import obstacle
-from gary.identity import DeploymentId, Slot, service_of
-from gary.reasons import update_waiting
+from gary.model.identity import DeploymentId, Slot, service_of
+from gary.model.reasons import update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
 

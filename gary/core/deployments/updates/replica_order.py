@@ -23,8 +23,8 @@ from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.core.host.resources import AvailableResources
-from gary.identity import Slot, service_of
-from gary.reasons import ReasonCode
+from gary.model.identity import Slot, service_of
+from gary.model.reasons import ReasonCode
 from gary.spec import FailureAction, Service
 
 ANY_ADDRESS = ("", "0.0.0.0", "::")

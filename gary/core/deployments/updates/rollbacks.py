@@ -16,7 +16,7 @@ from gary.core.deployments.generations.external_secret_values import rolled_back
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import FailureAction, Service, Spec, SpecError
 
 

@@ -14,7 +14,7 @@ from gary.core.deployments.documents.state import Promise, Stage, State, UpdateS
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
-from gary.identity import Generation, Slot, service_of, slot_order
+from gary.model.identity import Generation, Slot, service_of, slot_order
 from gary.spec import FailureAction, Mode, Service, Update
 
 

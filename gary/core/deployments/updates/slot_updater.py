@@ -26,7 +26,6 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, retried
-from gary.core.deployments.data.data_check import misplaced_data, missing_data
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
@@ -48,8 +47,9 @@ from gary.core.deployments.updates.replacements import (
 )
 from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory
-from gary.identity import DeploymentId, Slot, service_of
-from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for
+from gary.core.deployments.volumes.data_check import misplaced_data, missing_data
+from gary.model.identity import DeploymentId, Slot, service_of
+from gary.model.reasons import ReasonCode, not_updated, update_waiting, waiting_for
 from gary.runtime.base import Container, ContainerState
 
 SLOW_STOP_S = 1.5

@@ -17,7 +17,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.memory_needs import overlap_bytes
 from gary.core.host.memory_room import MIB, MemoryNeed
 from gary.core.host.resources import AvailableResources
-from gary.identity import Generation, NodeId, Slot, service_of
+from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 
 

@@ -5,21 +5,23 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from gary.core.content.artifacts import services_to_run
-from gary.core.deployments.data.data_check import misplaced_data
-from gary.core.deployments.data.data_moves import services_of
-from gary.core.deployments.data.home_nodes import home_of
-from gary.core.deployments.data.replicated_groups import (
+from gary.core.deployments.backups.restores import unfinished
+from gary.core.deployments.replication.replicated_groups import (
     GroupSpec,
     is_former_released,
     is_released,
     is_replicating,
     mode_of,
 )
-from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.failover import stages
-from gary.core.failover.protocol import (
+from gary.core.deployments.volumes.data_check import misplaced_data
+from gary.core.deployments.volumes.data_moves import services_of
+from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.images.artifacts import services_to_run
+from gary.core.io.snapshot_requests import OpenStore, PullSnapshot, ReserveSpace, StartFromSnapshot
+from gary.core.replication.document_entry import publish
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import (
     RENEW_S,
     WAIT_S,
     Election,
@@ -34,17 +36,15 @@ from gary.core.failover.protocol import (
     stand,
     win,
 )
-from gary.core.failover.records import Intent, Kind, Report, Stage, name_of
-from gary.core.failover.vote_wait import LISTEN_S
-from gary.core.io.snapshot_requests import OpenStore, PullSnapshot, ReserveSpace, StartFromSnapshot
-from gary.core.replication.document_entry import publish
+from gary.core.replication.failover.records import Intent, Kind, Report, Stage, name_of
+from gary.core.replication.failover.vote_wait import LISTEN_S
 from gary.core.replication.holder.lost_writes import missed_s, takeover_from
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
-from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, rendezvous, service_of
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId, rendezvous, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from gary.core.deployments.data.replicated_groups import is_replicating
-from gary.core.failover import stages
-from gary.core.failover.protocol import RENEW_S, WAIT_S, Term
-from gary.core.failover.records import Intent, Kind, Stage
+from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.snapshot_requests import DiscardLiveData, PullSnapshot
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Term
+from gary.core.replication.failover.records import Intent, Kind, Stage
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec.replication import Replicate
 
 

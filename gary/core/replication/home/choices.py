@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
-from gary.core.failover.protocol import VOTERS_MAX, VOTERS_PER_ZONE_MAX
-from gary.identity import NodeId
+from gary.core.replication.failover.protocol import VOTERS_MAX, VOTERS_PER_ZONE_MAX
+from gary.model.identity import NodeId
 
 HOLDERS_MAX = 12
 """This includes lost holders, which stay listed until their replacements have a copy."""

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from gary import operations as ops
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
+from gary.protocol import operations as ops
 from gossip.backoff import Backoff
 
 PAUSE = Backoff(60.0, 600.0)

@@ -14,17 +14,17 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
-from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.failover import stages
-from gary.core.failover.protocol import RENEW_S, Position, hand_over, revise
-from gary.core.failover.records import Kind
+from gary.core.deployments.volumes.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.io.snapshot_requests import TakeSnapshot
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import RENEW_S, Position, hand_over, revise
+from gary.core.replication.failover.records import Kind
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.successors import may_succeed, successor_at_shutdown
 from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 CATCH_UP_S = 3.0
 """A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""

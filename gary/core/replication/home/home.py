@@ -7,12 +7,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
-from gary.core.deployments.data.data_check import unheard_owners
-from gary.core.deployments.data.group_homes import has_started_since_removal
-from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
-from gary.core.failover import stages
-from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum, revise, without_minimum
-from gary.core.failover.records import Intent, Kind, Stage, name_of
+from gary.core.deployments.replication.group_homes import has_started_since_removal
+from gary.core.deployments.replication.replicated_groups import is_replicating, replica_with_same_paths
+from gary.core.deployments.volumes.data_check import unheard_owners
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     DeleteSnapshots,
@@ -24,6 +21,9 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
 )
 from gary.core.replication.document_entry import publish
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum, revise, without_minimum
+from gary.core.replication.failover.records import Intent, Kind, Stage, name_of
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
 from gary.core.replication.home.recruiting import Recruiting
@@ -38,13 +38,13 @@ from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase,
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
-from gary.data.base import DataMount
-from gary.errors import CommandError, ErrorCode
-from gary.host_faults import HostFault
-from gary.identity import NodeId, Slot
-from gary.reasons import NO_LEASE
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId, Slot
+from gary.model.reasons import NO_LEASE
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
+from gary.volumes.base import DataMount
 
 OPEN_S_MAX = 10.0
 IDLE_ADVANCE_S = 3 * RENEW_S

@@ -12,17 +12,17 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import run_id
-from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.node_interface import UncopiedResult
-from gary.core.failover.protocol import Term
-from gary.core.failover.records import Kind, Report
+from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.snapshot_requests import TakeSnapshot
+from gary.core.replication.failover.protocol import Term
+from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId, Slot
-from gary.reasons import NOT_COPIED, ReasonCode
+from gary.model.identity import NodeId, Slot
+from gary.model.reasons import NOT_COPIED, ReasonCode
 from gary.runtime.base import Container, ContainerState
 
 RESEND_S = 1.0

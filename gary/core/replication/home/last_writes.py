@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.failover.protocol import Position
-from gary.core.failover.records import Stage, name_of
 from gary.core.io.snapshot_requests import WatchStore
+from gary.core.replication.failover.protocol import Position
+from gary.core.replication.failover.records import Stage, name_of
 from gary.core.replication.home.snapshot_schedule import OVERDUE_S
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec.replication import Replicate
 
 BEHIND_AFTER_S, CAUGHT_UP_AFTER_S = 10.0, 60.0

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
-from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.scheduling.assignment import live_members, nodes_outside
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.deployments.scheduling.zones import Pauses, ZoneSearch
-from gary.core.failover.protocol import (
+from gary.core.deployments.volumes.data_moves import services_of
+from gary.core.replication.failover.protocol import (
     RENEW_S,
     VOTERS_MAX,
     VOTERS_PER_ZONE_MAX,
@@ -22,11 +22,11 @@ from gary.core.failover.protocol import (
     reaches_minimum,
     revise,
 )
-from gary.core.failover.records import Kind
+from gary.core.replication.failover.records import Kind
 from gary.core.replication.home.choices import VOTERS_MIN, choose_holders, choose_voters
 from gary.core.replication.home.declined_nodes import DeclinedNodes
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId, rendezvous
+from gary.model.identity import NodeId, rendezvous
 from gary.spec import Partition
 
 LOST_S = 60.0

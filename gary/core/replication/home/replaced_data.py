@@ -7,11 +7,11 @@ ignores the minimum, so the home waits for every holder that can copy, and not j
 
 from __future__ import annotations
 
-from gary.core.failover.protocol import Position
 from gary.core.io.snapshot_requests import TakeSnapshot
+from gary.core.replication.failover.protocol import Position
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 SILENCE_S = 45.0
 """A holder that is up, but has not answered for this long, is not waited for."""

@@ -16,9 +16,9 @@ from typing import Protocol
 
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
-from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
-from gary.core.failover.records import Intent, Kind, Stage
 from gary.core.io.snapshot_requests import StartFromSnapshot, TakeSnapshot
+from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Position
+from gary.core.replication.failover.records import Intent, Kind, Stage
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving, port_conflict
 from gary.core.replication.home.handover import (
     RESIGN_WHILE_DOWN,
@@ -31,7 +31,7 @@ from gary.core.replication.home.successors import ranked_holders
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Partition
 from gossip.backoff import Backoff
 

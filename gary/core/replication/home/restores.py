@@ -5,15 +5,15 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable
 
-from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE
-from gary.core.failover import stages
-from gary.core.failover.protocol import Position
+from gary.core.deployments.replication.replicated_groups import STOPPED_FOR_RESTORE
 from gary.core.io.snapshot_requests import ImportData, PullSnapshot, TakeSnapshot
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import Position
 from gary.core.replication.operations import HomeOperation, Phase
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage, sources_at
 from gary.core.replication.transfers import Transfers
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 
 STOPPED_FOR_IMPORT = "waiting while its data is moved into replicated storage"
 BEFORE_RESTORE = "the state before a restore"

@@ -13,9 +13,9 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
-from gary.core.failover.records import Stage, name_of
 from gary.core.io.snapshot_requests import WatchStore
+from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum
+from gary.core.replication.failover.records import Stage, name_of
 from gary.core.replication.lease import next_renewal_at
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from gary.core.deployments.health.memory_waits import lacking_bytes
 from gary.core.deployments.scheduling.grades import Grade
-from gary.identity import NodeId
+from gary.core.deployments.status.memory_waits import lacking_bytes
+from gary.model.identity import NodeId
 from gary.spec import Partition
 
 if TYPE_CHECKING:

@@ -11,16 +11,16 @@ from collections import Counter
 from dataclasses import replace
 
 from gary.core.deployments.containers.restart_backoff import STEADY_S
-from gary.core.deployments.data.data_mounts import share_data
 from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.core.deployments.updates.replacements import wanted_fingerprint
-from gary.core.failover.protocol import Position
-from gary.core.failover.records import Stage
+from gary.core.deployments.volumes.data_mounts import share_data
 from gary.core.io.snapshot_requests import TakeSnapshot
+from gary.core.replication.failover.protocol import Position
+from gary.core.replication.failover.records import Stage
 from gary.core.replication.operations import AddHold, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import ages_s, is_in_lineage
-from gary.identity import Slot, service_of
+from gary.model.identity import Slot, service_of
 from gary.runtime.base import ContainerState
 
 KEPT_S = 24 * 3600.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
-from gary.data.snapshots import DiskActivity
+from gary.volumes.replication.snapshots import DiskActivity
 
 SAMPLE_S = 60.0
 WRITES_OVER_S = 3600.0

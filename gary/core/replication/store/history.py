@@ -9,9 +9,9 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from itertools import accumulate, pairwise
 
-from gary.core.failover.protocol import Position, Record, descends
-from gary.core.failover.records import Snapshot
-from gary.identity import NodeId
+from gary.core.replication.failover.protocol import Position, Record, descends
+from gary.core.replication.failover.records import Snapshot
+from gary.model.identity import NodeId
 
 HISTORY_MAX = 16
 """The most snapshots in a node's history, apart from those that it must keep."""

@@ -9,13 +9,13 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
-from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io.base import IoRequest
 from gary.core.io.snapshot_requests import ImportData, OpenStore, PullSnapshot, ReserveSpace
+from gary.core.replication.failover.protocol import NO_TERM, Position, Record, first_term
+from gary.core.replication.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.disk_load import DiskLoad
-from gary.data.snapshots import LIVE, Store, StoreContents, StoredSnapshot, WriteCheck
+from gary.volumes.replication.snapshots import LIVE, Store, StoreContents, StoredSnapshot, WriteCheck
 from gossip.backoff import Backoff
 
 RETRY_S = 5.0

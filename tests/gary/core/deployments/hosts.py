@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
-from gary import formats
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_claims import (
     Claims,
@@ -16,7 +15,8 @@ from gary.core.deployments.networks.address_claims import (
 )
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.networks.host_networks import clients, network_id, private_networks
-from gary.identity import Generation, NodeId, Slot
+from gary.model import formats
+from gary.model.identity import Generation, NodeId, Slot
 from gary.network.base import PrivateNetwork
 from gary.spec import DEFAULT_NETWORK, Network, Service
 from tests.gary.epochs import hear, meet, write

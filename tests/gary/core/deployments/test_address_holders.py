@@ -28,8 +28,8 @@ from gary.core.deployments.networks.address_holds import (
     encode_hold,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.host_faults import HostFault
-from gary.identity import NodeId
+from gary.model.host_faults import HostFault
+from gary.model.identity import NodeId
 from gary.spec import Port
 from tests.gary.facts import G1, NODES, A, members, promise, service, spec, state, view
 

@@ -30,7 +30,7 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.failover_delay import failover_delay_s
-from gary.identity import Claim, Generation, NodeId, Slot
+from gary.model.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Mode, Mount, MountType, Partition, Spec
 from tests.gary.facts import G1, G2, NODES, A, B, C, Copy, D, E, members, merge_all, promise, service, spec, state, view
 

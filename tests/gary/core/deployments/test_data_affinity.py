@@ -9,7 +9,7 @@ import pytest
 
 from gary.core.deployments.scheduling.placement import Vacancy, distribute
 from gary.core.host.resources import AvailableResources
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.spec import Constraint, Mount, MountType, Partition, Service
 
 NODES = ("a", "b", "c")

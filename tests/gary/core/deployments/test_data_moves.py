@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.data.data_mounts import data_group, data_mounts, omitted_mounts
-from gary.core.deployments.data.data_moves import digest_of, has_expected_data, next_stage, paused_slots
-from gary.core.deployments.data.move_records import (
+from gary.core.deployments.documents.state import Home, State
+from gary.core.deployments.volumes.data_mounts import data_group, data_mounts, omitted_mounts
+from gary.core.deployments.volumes.data_moves import digest_of, has_expected_data, next_stage, paused_slots
+from gary.core.deployments.volumes.move_records import (
     DataMove,
     MoveReply,
     MoveResult,
@@ -20,9 +21,8 @@ from gary.core.deployments.data.move_records import (
     decode_reply,
     encode_move,
 )
-from gary.core.deployments.documents.state import Home, State
-from gary.data.base import DataKind, DataMount, FoundData
 from gary.spec import Mount, MountType, Partition
+from gary.volumes.base import DataKind, DataMount, FoundData
 from tests.gary.facts import G1, INSTANCE, A, B, Copy, promise, service, spec, state, view
 
 DATA = Mount(MountType.VOLUME, "data", "/data")

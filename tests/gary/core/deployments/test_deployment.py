@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import AWAITED_COMPARE_S, COMPARE_S
@@ -25,7 +24,8 @@ from gary.core.messaging.messages import (
     Snapshot,
     Without,
 )
-from gary.identity import Generation, NodeId, Slot
+from gary.core.nodes.cluster import NodeChange
+from gary.model.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import Mode, Mount, MountType, Partition, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, D, promise, room, service, spec

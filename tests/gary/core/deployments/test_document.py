@@ -24,7 +24,7 @@ from gary.core.deployments.documents.state import (
     State,
     TerminalStatus,
 )
-from gary.identity import Claim, Generation
+from gary.model.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, encode, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, Copy, merge_all, promise, service, spec, state
 

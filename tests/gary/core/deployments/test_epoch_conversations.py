@@ -14,7 +14,7 @@ from gary.core.deployments.documents.document_compaction import EPOCHS_AHEAD_MAX
 from gary.core.deployments.documents.document_sync import ASK_AGAIN_S
 from gary.core.deployments.documents.state import PromiseState, Role
 from gary.core.messaging.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
-from gary.identity import NodeId
+from gary.model.identity import NodeId
 from gary.storage.base import AppendChanges, PutSnapshot
 from tests.gary.facts import G1, A, B, C, D
 from tests.gary.members import ID, Member, epochs, group, is_level, later, talk

@@ -26,7 +26,7 @@ from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, TerminalStatus
 from gary.core.deployments.scheduling.assignment import assignments
-from gary.identity import Generation, NodeId, rendezvous
+from gary.model.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write
 from tests.gary.facts import G1, G2, INSTANCE, NODES, A, B, C, Copy, D, promise, service, spec, state, view

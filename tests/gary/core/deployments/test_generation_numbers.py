@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from gary.core.deployments.generations.generation_numbers import decode_numbering, encode_numbering
 from gary.core.deployments.generations.history import PLACEHOLDERS_KEPT, add_generation
 from gary.core.deployments.generations.history_records import Cause
-from gary.formats import READS
-from gary.identity import Generation
+from gary.model.formats import READS
+from gary.model.identity import Generation
 from tests.gary.epochs import begin, meet, write
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, spec, view
 

@@ -8,7 +8,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.data.home_nodes import (
+from gary.core.deployments.documents.state import DocumentMember, Home, Move, PromiseState, Role, State
+from gary.core.deployments.scheduling.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
+from gary.core.deployments.volumes.home_nodes import (
     GUESSED_TURN,
     demoted_home,
     group_of,
@@ -17,9 +19,7 @@ from gary.core.deployments.data.home_nodes import (
     slots_on_same_host,
     slots_with_leftover_data,
 )
-from gary.core.deployments.documents.state import DocumentMember, Home, Move, PromiseState, Role, State
-from gary.core.deployments.scheduling.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
-from gary.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot
 from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, A, B, C, D, members, promise, service, spec, state, view
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.https.certificate_findings import best_certificate, fault_of
+from gary.core.deployments.networks.https.certificate_findings import best_certificate, fault_of
 from gary.core.io.https_requests import ServedCertificate
 from gary.spec import Network, Service, Spec
 from gary.spec.domains import https_domains

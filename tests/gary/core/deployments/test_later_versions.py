@@ -12,7 +12,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
-from gary import formats
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS, Place, register
@@ -20,7 +19,8 @@ from gary.core.deployments.documents.document_write_rules import permit, permit_
 from gary.core.deployments.documents.state import PromiseState, Role
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
 from gary.core.messaging.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
-from gary.identity import NodeId
+from gary.model import formats
+from gary.model.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
 from tests.gary.members import ID, group, later, talk

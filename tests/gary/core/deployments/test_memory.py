@@ -11,7 +11,7 @@ from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES, Vac
 from gary.core.host.memory_room import MIB, MemoryNeed, MemoryRoom
 from gary.core.host.resources import AvailableResources
 from gary.core.messaging.messages import decode_resources, encode_resources
-from gary.identity import NODE_ID_SIZE_BYTES
+from gary.model.identity import NODE_ID_SIZE_BYTES
 from gary.spec import Service
 
 NODES = [digit * 2 * NODE_ID_SIZE_BYTES for digit in "abc"]

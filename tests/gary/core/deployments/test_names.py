@@ -15,7 +15,7 @@ from gary.core.deployments.documents.document_entries import GUESTS
 from gary.core.deployments.documents.state import PromiseState, TerminalStatus
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.per_client_dns import OWN_NAME_ADDRESSES_MAX
-from gary.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
+from gary.model.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name
 from gary.spec import Service, fingerprint
 from gary.spec.limits import NAME

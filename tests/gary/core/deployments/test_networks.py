@@ -31,7 +31,7 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
 )
 from gary.core.messaging.messages import Acceptance, Invitation
-from gary.identity import Generation, NodeId
+from gary.model.identity import Generation, NodeId
 from gary.spec import Network, RuntimeName
 from tests.gary.core.deployments.hosts import NET, Host, address_of, application, assert_sound, settle
 from tests.gary.epochs import begin, meet, write

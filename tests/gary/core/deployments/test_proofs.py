@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.documents.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.documents.state import Grant, State
-from gary.identity import Generation
+from gary.model.identity import Generation
 from tests.gary.facts import G1, INSTANCE, A, B, C, spec, state
 
 KEY, VERIFICATION_SECRET = b"k" * 32, b"w" * 16

@@ -9,7 +9,7 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.rebalancing import Relocation, relocations
 from gary.core.host.resources import AvailableResources
-from gary.identity import Claim, NodeId, Slot
+from gary.model.identity import Claim, NodeId, Slot
 from gary.spec import Service, Spec
 from tests.gary.facts import G1
 

@@ -21,7 +21,7 @@ from gary.core.deployments.containers.restart_backoff import (
     settles_at_s,
 )
 from gary.core.deployments.documents.state import Promise, PromiseState
-from gary.frozen_text import UNHEALTHY
+from gary.model.frozen_text import UNHEALTHY
 from gary.runtime.base import Container, ContainerState, Health, Labels
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service
 from tests.gary.facts import G1, A, promise, service

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.commands.updates import updates, warnings
+from gary.core.commands.replies.update_json import updates, warnings
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.state import Stage, State, UpdateStatus
 from gary.core.deployments.generations.history import ROLLBACKS_KEPT
 from gary.core.deployments.updates.rollbacks import rollback_plan
-from gary.identity import Generation, NodeId, next_clock
+from gary.model.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, state, view
 

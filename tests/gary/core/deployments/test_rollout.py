@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.updates.replica_order import is_done, obstacle, waits_for
-from gary.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot
 from gary.spec import Constraint, Port, Resources, RuntimeName, Service
 from tests.gary.facts import G1, G2, G3, NODES, D, promise, room, service, spec, state, view
 

@@ -19,7 +19,7 @@ from gary.core.deployments.jobs.scheduled_runs import (
     record_with,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Generation
+from gary.model.identity import Generation
 from gary.spec import Service, Spec
 from gary.spec.schedules import CATCH_UP_S
 

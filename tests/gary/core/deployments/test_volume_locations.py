@@ -7,9 +7,9 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.data.home_nodes import places
-from gary.core.deployments.data.volume_locations import Location, since_after
 from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.deployments.volumes.home_nodes import places
+from gary.core.deployments.volumes.volume_locations import Location, since_after
 from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, A, B, C, promise, service, spec, state, view
 

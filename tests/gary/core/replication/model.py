@@ -1,4 +1,4 @@
-"""Visit every state that a few nodes can reach with ``protocol`` and ``vote_wait`` of ``gary.core.failover``.
+"""Visit every state that a few nodes can reach with ``protocol`` and ``vote_wait`` of ``gary.core.replication.failover``.
 
 The model adds only what those modules expect of their caller, the network and the kernel.
 
@@ -21,8 +21,8 @@ from itertools import combinations
 from types import ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from gary.core.failover import protocol, vote_wait
-from gary.core.failover.protocol import Election, Position, Record, Term, Voter
+from gary.core.replication.failover import protocol, vote_wait
+from gary.core.replication.failover.protocol import Election, Position, Record, Term, Voter
 from tests.gary.core.replication.model_waits import Waits
 
 

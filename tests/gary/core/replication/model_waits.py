@@ -6,8 +6,8 @@ The timer starts as late as it can. The waits that only prevent needless failove
 
 from functools import cache
 
-from gary.core.failover.protocol import LEASE_S, Election, Position, Record, Term
-from gary.core.failover.records import Kind, Report
+from gary.core.replication.failover.protocol import LEASE_S, Election, Position, Record, Term
+from gary.core.replication.failover.records import Kind, Report
 
 LONG_AGO = -1e6
 TIMER_ENDS_AT = LEASE_S * 1.1
@@ -15,7 +15,7 @@ TIMER_ENDS_AT = LEASE_S * 1.1
 
 
 class Waits:
-    """``module``: ``gary.core.failover.vote_wait``, or a mutation of it."""
+    """``module``: ``gary.core.replication.failover.vote_wait``, or a mutation of it."""
 
     def __init__(self, module):
         self._new = module.VoteWait

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.replication.store.disk_load import DiskLoad
-from gary.data.snapshots import DiskActivity
+from gary.volumes.replication.snapshots import DiskActivity
 
 
 def load_after(duration_s: int, per_s: DiskActivity) -> DiskLoad:

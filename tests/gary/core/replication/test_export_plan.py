@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.commands.replication.export_plan import Export, LeftCopy, decode_copy, encode_copy, plan_export
-from gary.core.failover.protocol import Position, Record, Term
+from gary.core.replication.failover.protocol import Position, Record, Term
 
 NODES = [letter * 32 for letter in "abcd"]
 _nodes = st.frozensets(st.sampled_from(NODES))

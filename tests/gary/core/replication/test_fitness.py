@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import formats
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.suitability import AssessingNode
 from gary.core.host.resources import AvailableResources
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
-from gary.host_faults import Condition, HostFault
-from gary.identity import Generation
+from gary.model import formats
+from gary.model.host_faults import Condition, HostFault
+from gary.model.identity import Generation
 from gary.spec import Service, Spec
 
 NODE, LIVE, DEAD = "a" * 32, "b" * 32, "c" * 32

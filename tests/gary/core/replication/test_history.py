@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover.protocol import Position, Record, Term
-from gary.core.failover.records import Snapshot
+from gary.core.replication.failover.protocol import Position, Record, Term
+from gary.core.replication.failover.records import Snapshot
 from gary.core.replication.store.history import HISTORY_MAX, kept_snapshots, surplus, why_kept
 
 Lineage = dict[Snapshot, frozenset[Position]]

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gary.core.failover import protocol, vote_wait
+from gary.core.replication.failover import protocol, vote_wait
 from tests.gary.core.replication import model
 from tests.gary.core.replication.model import Budget, Model
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover import protocol
-from gary.core.failover.protocol import Election, Position, Record, Term, Voter
+from gary.core.replication.failover import protocol
+from gary.core.replication.failover.protocol import Election, Position, Record, Term, Voter
 
 FIRST = Term(0, "", 1, "A")
 

@@ -11,10 +11,10 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover import records
-from gary.core.failover.protocol import Election, Position, Record, Term, Voter
-from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
-from gary.data.snapshots import Store, StoredSnapshot
+from gary.core.replication.failover import records
+from gary.core.replication.failover.protocol import Election, Position, Record, Term, Voter
+from gary.core.replication.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
+from gary.volumes.replication.snapshots import Store, StoredSnapshot
 
 NODE = st.sampled_from([digit * 32 for digit in "abc"])
 NODES = st.frozensets(NODE)

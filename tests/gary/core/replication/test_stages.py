@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.failover import stages
-from gary.core.failover.protocol import Position, Voter, force, step_down
-from gary.core.failover.records import SavedGroup, Stage
-from gary.data.snapshots import Store
+from gary.core.replication.failover import stages
+from gary.core.replication.failover.protocol import Position, Voter, force, step_down
+from gary.core.replication.failover.records import SavedGroup, Stage
+from gary.volumes.replication.snapshots import Store
 
 NEW = SavedGroup(Store("id", "shop", "group", "db/1"), Voter("A"))
 

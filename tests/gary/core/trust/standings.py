@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 
+from gary.core.access.trust.keys import KeyPair, node_id_of
+from gary.core.access.trust.state import TrustState, found, founding_writes
 from gary.core.io.certificate_requests import CaCreated
-from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.state import TrustState, found, founding_writes
 from gary.storage.base import Table, Write
 from gary.storage.memory import MemoryStorage
 from simulations import certificate_issuer

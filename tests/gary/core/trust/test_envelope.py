@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.trust import envelope
-from gary.core.trust.envelope import (
+from gary.core.access.trust import envelope
+from gary.core.access.trust.envelope import (
     AnswerItem,
     AnswerSealer,
     BadEnvelope,
@@ -24,7 +24,7 @@ from gary.core.trust.envelope import (
     seal_command,
     sign_command,
 )
-from gary.core.trust.keys import KeyPair, node_id_of, seal
+from gary.core.access.trust.keys import KeyPair, node_id_of, seal
 
 OPERATOR, NODE, OTHER = KeyPair(b"o" * 32), KeyPair(b"n" * 32), KeyPair(b"x" * 32)
 

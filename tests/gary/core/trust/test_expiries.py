@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.trust.expiries import CONFIRM_S, Expiries
+from gary.core.access.trust.expiries import CONFIRM_S, Expiries
 
 
 def test_an_expiry_that_the_clock_has_skipped_becomes_final_only_if_the_clock_stays_past_it() -> None:

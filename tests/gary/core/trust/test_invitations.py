@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.trust.invitations import OPEN_MAX, REMEMBERED_S, ClusterInvitation, Invitations, TooManyInvitations
+from gary.core.access.trust.invitations import (
+    OPEN_MAX,
+    REMEMBERED_S,
+    ClusterInvitation,
+    Invitations,
+    TooManyInvitations,
+)
 from gary.storage.base import Table, Write
 from gary.storage.memory import MemoryStorage
 from tests.gary.facts import A, B, C

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from nacl.bindings import crypto_scalarmult_base
 
-from gary.core.trust.keys import (
+from gary.core.access.trust.keys import (
     BadSeal,
     KeyPair,
     is_key,
@@ -21,7 +21,7 @@ from gary.core.trust.keys import (
     seal,
     wireguard_public,
 )
-from gary.identity import is_node_id
+from gary.model.identity import is_node_id
 
 OURS, THEIRS = KeyPair(b"o" * 32), KeyPair(b"t" * 32)
 

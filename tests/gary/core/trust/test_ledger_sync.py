@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgpack
 
-from gary.core.stored.stored_records import put_statement
-from gary.core.trust.ledger_entries import read
+from gary.core.access.trust.ledger_entries import read
+from gary.core.storage.stored_records import put_statement
 from simulations.cluster import Cluster
 
 

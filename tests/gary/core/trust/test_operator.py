@@ -12,13 +12,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary import operations as ops
+from gary.core.access.trust.credentials import BadCredential, Credential, credential, read_credential, read_key
+from gary.core.access.trust.envelope import AnswerSealer, open_command
+from gary.core.access.trust.keys import KeyPair, node_id_of
 from gary.core.client.operator import Operator
-from gary.core.trust.credentials import BadCredential, Credential, credential, read_credential, read_key
-from gary.core.trust.envelope import AnswerSealer, open_command
-from gary.core.trust.keys import KeyPair, node_id_of
-from gary.errors import CommandError, ErrorCode
-from gary.identity import pseudonym
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import pseudonym
+from gary.protocol import operations as ops
 
 CLUSTER = b"c" * 16
 KEY, STRANGER = KeyPair(b"k" * 32), KeyPair(b"s" * 32)

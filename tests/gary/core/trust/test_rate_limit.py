@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.trust.rate_limit import REMEMBERED_MAX, RateLimit
+from gary.core.access.trust.rate_limit import REMEMBERED_MAX, RateLimit
 
 
 def test_each_key_is_allowed_once_per_interval() -> None:

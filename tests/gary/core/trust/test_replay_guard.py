@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gary.core.trust.envelope import SignedCommand
-from gary.core.trust.replay_guard import REMEMBERED_MAX, WINDOW_S, ReplayGuard
-from gary.errors import CommandError, ErrorCode
+from gary.core.access.trust.envelope import SignedCommand
+from gary.core.access.trust.replay_guard import REMEMBERED_MAX, WINDOW_S, ReplayGuard
+from gary.model.errors import CommandError, ErrorCode
 
 NODE = "a" * 32
 NOW = 1_700_000_000.0

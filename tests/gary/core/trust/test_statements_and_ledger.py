@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.ledger import STATEMENTS_MAX, UNSUPPORTED_MAX, Ledger
-from gary.core.trust.ledger_entries import (
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.ledger import STATEMENTS_MAX, UNSUPPORTED_MAX, Ledger
+from gary.core.access.trust.ledger_entries import (
     STATEMENT_SIZE_BYTES_MAX,
     BadStatement,
     Expulsion,

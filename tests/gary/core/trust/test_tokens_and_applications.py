@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.io.certificate_requests import CaCreated, CertifyGuest, CreateCa, GuestCertified
-from gary.core.trust.join_request import (
+from gary.core.access.trust.join_request import (
     Approval,
     Decision,
     InvalidJoinRequest,
@@ -19,10 +18,11 @@ from gary.core.trust.join_request import (
     decode,
     encode,
 )
-from gary.core.trust.keys import KeyPair
-from gary.core.trust.ledger_entries import Root
-from gary.core.trust.tokens import LENGTH_MAX, BadToken, Token, read, write
-from gary.daemon.certificates import answer
+from gary.core.access.trust.keys import KeyPair
+from gary.core.access.trust.ledger_entries import Root
+from gary.core.access.trust.tokens import LENGTH_MAX, BadToken, Token, read, write
+from gary.core.io.certificate_requests import CaCreated, CertifyGuest, CreateCa, GuestCertified
+from gary.daemon.access.certificates import answer
 from tests.gary.facts import A, B
 
 OURS, THEIRS = KeyPair(b"o" * 32), KeyPair(b"t" * 32)

@@ -1,0 +1,1 @@
+"""The commands for keys, grants, secrets, invitations and the cluster's CA."""

@@ -1,0 +1,141 @@
+"""``gary grant``: grant, revoke or list the access of keys to an application or the cluster."""
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.connection.client import Answer, Client
+from gary.cli.durations import parse_duration_s
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import progress_message
+from gary.model.roles import Role
+from gary.protocol import operations as ops
+
+if TYPE_CHECKING:
+    from gary.cli.access.grants import Terms
+
+
+@subcommand(
+    "gary grant shop 5f1c…:9a04…:77e2… --with-shared --role deploy --expires 90d",
+    "gary grant --cluster 5f1c…:03be… --role view",
+    "gary grant --list",
+    "gary grant shop 5f1c… --revoke",
+    "gary grant --everywhere 5f1c… --revoke",
+)
+def grant(
+    context: typer.Context,
+    app: Annotated[str | None, typer.Argument(metavar="[APP]", help="Name of the deployed application.")] = None,
+    operator: Annotated[
+        str | None,
+        typer.Argument(metavar="[KEY]", help="Credential that the other user gets from 'gary key APP'."),
+    ] = None,
+    role: Annotated[
+        str | None,
+        typer.Option(
+            "--role",
+            metavar="ROLE",
+            help=(
+                "'view' reads status, history, events and logs. 'deploy' also changes and enters applications that "
+                "have no host access. 'admin' can do everything, and become root on the hosts. Default: admin."
+            ),
+        ),
+    ] = None,
+    expires: Annotated[
+        str | None, typer.Option(metavar="DURATION", help="End the access after this time, such as 12h or 90d.")
+    ] = None,
+    revoke: Annotated[
+        bool, typer.Option("--revoke", help="Revoke access instead. The key without its watchword is enough.")
+    ] = False,
+    as_list: Annotated[
+        bool, typer.Option("--list", help="List the grants for the cluster, and for APP or all applications.")
+    ] = False,
+    with_shared: Annotated[
+        bool,
+        typer.Option(
+            "--with-shared",
+            help=(
+                "Include the external secrets and shared networks that the application uses now. With --revoke, also "
+                "those that it used earlier, except those that another of the key's applications uses."
+            ),
+        ),
+    ] = False,
+    cluster: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KEY",
+            help=(
+                "Give the credential from 'gary key --cluster' a role for all applications. Without --role, the key "
+                "may only run 'gary drain', 'gary expel' and 'gary rotate'."
+            ),
+        ),
+    ] = None,
+    everywhere: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KEY",
+            help="With --revoke: end all access of this key, for ever. Use it for a key that was lost or stolen.",
+        ),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Give another user access to an application or the cluster.
+
+    Run it on a node that stores the application, or anywhere with an admin's key. A user who lacks access gets the
+    complete command in the error message. A new grant replaces the key's earlier one.
+
+    To deploy an application, a user also needs access to its external secrets and shared networks. With the role admin,
+    that includes the right to change them, also where other applications use them.
+    """
+    from gary.cli.access import grants
+    from gary.cli.access.shared_grants import change_access
+    from gary.core.client.shared_access import without_seed
+
+    if role is not None and role not in map(str, Role):
+        raise BadInput(f"invalid role {role!r}: expected view, deploy or admin")
+    if (role or expires is not None) and (revoke or as_list):
+        raise BadInput("--role and --expires cannot be combined with --revoke or --list")
+    if role == "view" and with_shared:
+        raise BadInput("the role view needs no access to secrets and networks", hint="leave out --with-shared")
+    terms = grants.Terms(role, None if expires is None else parse_duration_s(expires), revoke)
+    if terms.expires_s == 0:
+        raise BadInput(f"invalid duration {expires!r}: must be more than 0", hint="to end access now, use --revoke")
+    if everywhere is not None:
+        if not revoke or app or as_list or with_shared or cluster is not None:
+            raise BadInput("--everywhere takes only a key and --revoke: gary grant --everywhere KEY --revoke")
+        grants.revoke_everywhere(client(context), without_seed(everywhere), as_json=as_json)
+        return
+    if as_list:
+        if operator or revoke or with_shared or cluster is not None:
+            raise BadInput("--list takes at most an application: gary grant [APP] --list")
+        grants.print_grants(client(context), app, as_json=as_json)
+        return
+    if cluster is not None:
+        if app or operator:
+            raise BadInput("--cluster cannot be combined with APP or KEY")
+        if with_shared:
+            raise BadInput("--cluster cannot be combined with --with-shared, which applies to an application")
+        answer, subject = _change_cluster(client(context), without_seed(cluster), terms), "the cluster"
+    elif app and operator and with_shared:
+        change_access(client(context), app, operator, terms, as_json=as_json)
+        return
+    elif app and operator:
+        with progress_message(f"updating access to {app}"):
+            answer, subject = terms.apply(client(context), app, without_seed(operator)), app
+    else:
+        raise BadInput("an application and a key are required: gary grant APP KEY")
+    key = str(answer.get("operator") or answer.get("admitted"))
+    terms.report(client(context), key, subject, answer, as_json=as_json)
+
+
+def _change_cluster(agent: Client, operator: str, terms: "Terms") -> Answer:
+    from gary.cli.access.grants import with_warnings_printed
+
+    if terms.expires_s and not terms.role:
+        raise BadInput("--cluster with --expires needs --role")
+    with progress_message("updating access to the cluster"):
+        if not (terms.role or terms.revoke):
+            return agent.call(ops.ADMIT, key=operator)
+        arguments = {"role": terms.role, "expires_s": terms.expires_s, "revoke": terms.revoke}
+        return with_warnings_printed(agent.call(ops.GRANT_CLUSTER, operator=operator, **arguments))

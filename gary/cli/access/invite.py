@@ -1,0 +1,66 @@
+"""``gary invite``: create, list and revoke the tokens with which nodes join the cluster."""
+
+import datetime
+from typing import Annotated
+
+import typer
+
+from gary.cli.durations import parse_duration_s
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_json, print_stderr, print_stdout, show
+from gary.protocol import operations as ops
+
+
+@subcommand(
+    "gary invite > token", "gary invite --uses 10 --expires 1d", "gary invite --list", "gary invite --revoke 3f9a"
+)
+def invite(
+    context: typer.Context,
+    uses: Annotated[int, typer.Option(metavar="N", help="Number of nodes that can join with the token.")] = 1,
+    expires: Annotated[
+        str, typer.Option(metavar="DURATION", help="How long the token is valid, such as 30m, 1h or 2d.")
+    ] = "1h",
+    vouch: Annotated[
+        bool,
+        typer.Option(
+            "--vouch/--no-vouch",
+            help="Whether the joining nodes may hold the cluster's CA key, which lets them invite and expel nodes.",
+        ),
+    ] = True,
+    list_all: Annotated[bool, typer.Option("--list", help="List the invitations that this node has created.")] = False,
+    revoke: Annotated[
+        str | None, typer.Option(metavar="ID", help="Revoke an invitation that this node has created.")
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Create a token that lets other nodes join this cluster.
+
+    Only this node accepts the token, so it must be running and reachable when the other nodes join. Anyone who has the
+    token can join the cluster: treat it like a password.
+
+    In the output of --list, an invitation is 'open' while it can still be used, and LET IN lists the nodes that joined
+    with it.
+    """
+    agent = client(context)
+    if list_all:
+        answer = agent.call(ops.INVITATIONS)
+    elif revoke is not None:
+        answer = agent.call(ops.REVOKE, invitation=revoke)
+    else:
+        answer = agent.call(ops.INVITE, uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
+    if as_json:
+        print_json(answer)
+    elif list_all:
+        from gary.cli.access.invite_output import invitations_table
+
+        show(invitations_table(answer))
+    elif revoke is not None:
+        print_stdout(f"revoked {answer.get('revoked')}")
+    else:
+        print_stdout(str(answer.get("token")))
+        until = datetime.datetime.fromtimestamp(int(answer.get("expires_at", 0))).strftime("%Y-%m-%d %H:%M")
+        node_count = "one node" if uses == 1 else f"{uses} nodes"
+        print_stderr(
+            f"the token is valid for {node_count} until {until}; run 'gary join --token-file FILE' on the joining host"
+        )

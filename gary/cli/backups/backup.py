@@ -1,0 +1,162 @@
+"""``gary backup``, ``gary backups`` and ``gary restore``: make, list and restore an application's backups."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from gary.cli.application_names import application
+from gary.cli.deploy.deploy_steps import WAIT_TIMEOUT_S
+from gary.cli.exit_codes import BadInput
+from gary.cli.options import AsJson, OptionalApp, Yes, client, split_service
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, show
+from gary.protocol import operations as ops
+
+RepositoryAddress = Annotated[
+    str | None,
+    typer.Option(
+        "--repository",
+        metavar="ADDRESS",
+        help="Restic repository, as in x-gary.backup. Default: that of the deployed application.",
+    ),
+]
+SecretFile = Annotated[
+    Path | None,
+    typer.Option("--secret-file", metavar="FILE", help="File with the password and credentials for --repository."),
+]
+
+
+@subcommand("gary backup shop", "gary backup shop --json")
+def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
+    """Back up an application now, to the repository in its x-gary.backup.
+
+    The backup has the application's data, spec, secrets, uploaded files and private images. Services that write data
+    are stopped briefly, unless they have dump and load commands or allow live copies.
+
+    The backup continues if this command is interrupted. If one is already running, the command waits for that one.
+    """
+    from gary.cli.backups.backup_output import backup_lines, left_out_lines
+    from gary.cli.backups.backup_steps import result_of
+    from gary.cli.deploy.deploy_steps import explain_ctrl_c
+
+    name = application(client(context), app)
+    with explain_ctrl_c("interrupted; the backup continues in the cluster", name):
+        result = result_of(client(context).stream(ops.BACKUP, app=name), "id", is_quiet=as_json)
+    if as_json:
+        print_json(result)
+        return
+    print_stdout(*backup_lines(result))
+    print_stderr(*left_out_lines(result), *(f"warning: {warning}" for warning in result.get("warnings", ())))
+
+
+@subcommand("gary backups shop", "gary backups shop --repository /mnt/backups/shop --secret-file backup.env")
+def backups(
+    context: typer.Context,
+    app: OptionalApp = None,
+    repository: RepositoryAddress = None,
+    secret_file: SecretFile = None,
+    as_json: AsJson = False,
+) -> None:
+    """List the complete backups of an application, newest first.
+
+    With --repository and --secret-file, the application need not be deployed.
+    """
+    from gary.cli.backups.backup_output import backups_table
+    from gary.cli.backups.backup_steps import repository_arguments, result_of
+
+    arguments, name = repository_arguments(repository, secret_file), application(client(context), app)
+    found = result_of(client(context).use_backups(ops.BACKUPS, name, arguments), "backups", is_quiet=True)
+    if as_json:
+        print_json(found)
+    elif found["backups"]:
+        show(backups_table(found))
+    else:
+        others = ", ".join(found.get("other_applications", ()))
+        print_stderr(f"{found.get('repository')} has no backup of {name}" + (f", only of {others}" if others else ""))
+
+
+@subcommand(
+    "gary restore shop --dry-run",
+    "gary restore shop --backup 3fa9c2d1",
+    "gary restore shop/db --snapshot 9c41e07b",
+    "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
+)
+def restore(
+    context: typer.Context,
+    app: Annotated[
+        str, typer.Argument(metavar="APP", help="Name of the application. With --snapshot: APP/SERVICE[/INDEX].")
+    ],
+    id: Annotated[
+        str | None,
+        typer.Option("--backup", metavar="ID", help="Backup to restore. Default: the newest."),
+    ] = None,
+    snapshot: Annotated[
+        str | None,
+        typer.Option(
+            "--snapshot", metavar="ID", help="Take a replicated service back to this snapshot, from 'gary snapshots'."
+        ),
+    ] = None,
+    repository: RepositoryAddress = None,
+    secret_file: SecretFile = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be restored.")] = False,
+    detach: Annotated[bool, typer.Option("--detach", "-d", help="Return once the restore has begun.")] = False,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Restore even if the deployed application has entirely other services.")
+    ] = False,
+    timeout_s: Annotated[
+        float,
+        typer.Option(
+            "--timeout", metavar="SECONDS", help="Maximum time to wait for healthy containers once the data is back."
+        ),
+    ] = WAIT_TIMEOUT_S,
+    yes: Yes = False,
+    as_json: AsJson = False,
+) -> None:
+    """Bring an application back from a backup, with its data, spec, secrets, files and images.
+
+    On a new cluster, give --repository and --secret-file. If the application is deployed, its services with data are
+    stopped, and their present data is set aside. No service starts before its data is back.
+
+    If several clusters have backups of the application in the repository, the first restore needs --backup. A restore
+    from another cluster ends with a list of what is still missing, such as the proxy and DNS records.
+
+    With --snapshot, only the data of one replicated service goes back. Its present state is kept as a snapshot.
+
+    The restore continues if this command is interrupted.
+    """
+    from gary.cli.backups.after_restore import missing_steps
+    from gary.cli.backups.backup_output import plan_lines, restored_lines
+    from gary.cli.backups.backup_steps import begin_restore, finish_restore, repository_arguments, result_of
+
+    if snapshot is not None:
+        from gary.cli.replication.replication_steps import restore_snapshot
+
+        if id or repository or secret_file or replace:
+            raise BadInput("--snapshot cannot be used with --backup, --repository, --secret-file or --replace")
+        wait_s = None if detach else timeout_s
+        restore_snapshot(
+            client(context), *split_service(app), snapshot, wait_s, is_dry_run=dry_run, asks=not yes, as_json=as_json
+        )
+        return
+    if "/" in app:
+        message = f"invalid name {app!r}: expected an application, because a backup is restored as a whole"
+        raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
+    agent, name = client(context), app.lower()
+    arguments = {**repository_arguments(repository, secret_file), "id": id}
+    found = result_of(agent.use_backups(ops.READ_BACKUP, name, arguments), "spec", is_quiet=as_json)
+    plan = {key: value for key, value in found.items() if key not in ("spec", "content")}
+    if not as_json:
+        print_stdout(*plan_lines(plan))
+    if not dry_run:
+        if plan.get("exists") and not (yes or as_json):
+            confirm(f"Stop {name}, set its data aside, and go back to this backup?")
+        answer = begin_restore(agent, found, replaces=replace, is_quiet=as_json)
+        plan["generation"] = answer.get("generation")
+        if not detach:
+            plan |= finish_restore(agent, answer, timeout_s, as_json=as_json)
+        plan["missing"] = missing_steps(agent, found, secret_file)
+        if not as_json:
+            print_stdout(*restored_lines(plan))
+    if as_json:
+        print_json(plan)

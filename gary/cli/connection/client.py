@@ -1,0 +1,272 @@
+"""The CLI's HTTP client for the agent's Unix socket, with its timeout and connection errors.
+
+It uses only the standard library, so that commands start fast.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import re
+import socket
+import stat
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote, urlencode
+
+from gary.cli.access.key_file import load_key
+from gary.cli.connection.http_response import HttpResponse
+from gary.cli.connection.socket_reader import SocketReader
+from gary.cli.exit_codes import AgentUnreachable, BadInput
+from gary.config import SHARED_SOCKET, SOCKET_NAME
+from gary.core.client.operator import Operator
+from gary.model.errors import CommandError, ErrorCode, error_in
+from gary.protocol import operations as ops
+from gary.protocol.operations import OPERATIONS, Operation, Trait
+from gary.text.printable import is_utf8
+from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.client.local_artifacts import LocalArtifacts
+
+ANSWER_TIMEOUT_S = 120.0
+
+SUMMARIES_AT_ONCE = 8
+
+Answer = Mapping[str, Any]
+"""A JSON response from an agent. An agent of another version may omit fields."""
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class Client:
+    """A client that sends commands to the local agent at ``socket_path``, and through it to other nodes.
+
+    Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the
+    default timeout. Every method may raise ``CommandError``, ``AgentUnreachable``, ``UnusableKey`` or ``BadInput``.
+    """
+
+    def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
+        self._response_timeout_s = response_timeout_s
+        self._socket_path = socket_path
+        self._operator = Operator(
+            lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map, time.sleep
+        )
+
+    @property
+    def socket_path(self) -> Path:
+        """A Unix socket on this machine that leads to the agent, for any number of connections."""
+        return self._socket_path
+
+    @property
+    def address(self) -> str:
+        """The agent's address for messages, as the user would write it."""
+        return str(self._socket_path)
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the agent's host is the machine on which this command runs."""
+        return True
+
+    def close(self) -> None:
+        """End the connection to the agent's host, if there is one. The next request makes a new one."""
+
+    def require_one_host(self) -> None:
+        """Raise ``BadInput`` if the user has not said which host "this node" is."""
+
+    def call(self, operation: Operation, **arguments: Any) -> Answer:
+        """Run an API operation and return its response. Of a streamed response, return the last item."""
+        answer: Answer = {}
+        for item in self.stream(operation, **arguments):
+            answer = item
+        return answer
+
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
+        """Run an API operation and yield the items of its response as they arrive. An error item is raised.
+
+        An operation on a deployment is routed to a node that stores the deployment.
+        """
+        _check_utf8(arguments)
+        return (dict(item) for item in self._operator.command(operation, arguments))
+
+    def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+        """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
+        _check_utf8(arguments)
+        return self._operator.deploy(arguments, artifacts)
+
+    def prepare_run(self, service: str, spec: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+        """Upload what a service needs that is not deployed, and return further arguments for the ``run`` operation."""
+        _check_utf8(spec)
+        return self._operator.prepare_run(service, spec, artifacts)
+
+    def use_backups(self, operation: Operation, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+        """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
+        _check_utf8([app, arguments])
+        return self._operator.use_backups(operation, app, arguments)
+
+    def credential(self, app: str, *, with_shared: bool = False) -> str:
+        """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
+        _check_utf8(app)
+        return str(self._operator.shared_credential(app)) if with_shared else self._operator.credential(app)
+
+    def _request_local(self, name: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+        """Send an operation to this host's agent over HTTP, and yield the items of the response."""
+        operation = OPERATIONS[name]
+        url = re.sub(r"\{(\w+)\}", lambda match: quote(str(arguments[match[1]]), safe=""), operation.path)
+        parameters = {field.name: arguments.get(field.name) for field in operation.fields_in("query")}
+        if query := {name: value for name, value in parameters.items() if value is not None and value is not False}:
+            url += "?" + urlencode({name: "1" if value is True else value for name, value in query.items()})
+        fields, streams = operation.fields_in("body"), Trait.STREAMS in operation.traits
+        body = {field.name: arguments[field.name] for field in fields if arguments.get(field.name) is not None}
+        timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
+        with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
+            if streams:
+                yield from (_checked(decoded(line)) for line in response.lines())
+            else:
+                yield _checked(decoded(response.read()))
+
+    @contextlib.contextmanager
+    def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:
+        with contextlib.closing(UnixConnection(self.socket_path, timeout_s)) as connection:
+            try:
+                connection.connect()
+            except OSError as error:
+                raise self._connect_error(error) from error
+            try:
+                connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
+                response = connection.getresponse()
+                if response.status >= 400:
+                    _checked(decoded(response.read()))
+                    raise CommandError(ErrorCode.INTERNAL, f"the agent returned HTTP status {response.status}")
+                yield response
+            except TimeoutError as error:
+                message = f"the agent did not respond within {timeout_s:g} s"
+                raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
+            except ConnectionError as error:
+                raise self._closed_error() from error
+
+    def _connect_error(self, error: OSError) -> AgentUnreachable:
+        return _unreachable(self._socket_path, error)
+
+    def _closed_error(self) -> AgentUnreachable:
+        message = f"the agent at {self.address} closed the connection before its response was complete"
+        return AgentUnreachable(message, "check the agent's log, and retry when the agent is running")
+
+
+def brief_status(agent: Client, app: str) -> Answer:
+    """Return a deployment's status without most of its unassigned replicas, of which there may be thousands."""
+    return agent.call(ops.STATUS, app=app, brief=True)
+
+
+def _check_utf8(value: object, place: str = "") -> None:
+    """Raise ``BadInput`` if ``value`` has text that cannot be sent. The error omits the text, which may be secret."""
+    if isinstance(value, str) and not is_utf8(value):
+        raise BadInput(f"invalid {place or 'argument'}: expected UTF-8 text")
+    if isinstance(value, Mapping):
+        for key, item in value.items():
+            _check_utf8(key, place)
+            _check_utf8(item, f"{place}.{key}" if place else key)
+    elif isinstance(value, list | tuple):
+        for item in value:
+            _check_utf8(item, place)
+
+
+def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:
+    """Apply ``function`` to each value in a thread pool, and return the results in order."""
+    if not values:
+        return ()
+    from concurrent.futures import ThreadPoolExecutor  # Imported late, because it loads ``logging``.
+
+    with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
+        return list(pool.map(function, values))
+
+
+class UnixConnection:
+    """A connection to the Unix socket at ``path``, for one HTTP request. Its methods raise ``OSError``."""
+
+    def __init__(self, path: Path, timeout_s: float | None) -> None:
+        self._path = path
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self._socket.settimeout(timeout_s)
+        self._is_connected = False
+
+    def connect(self) -> None:
+        self._socket.connect(str(self._path))
+        self._is_connected = True
+
+    def request(self, method: str, url: str, body: bytes = b"", headers: Mapping[str, str] | None = None) -> None:
+        """Connect if necessary, and send the request. ``url`` must be percent-encoded."""
+        if not self._is_connected:
+            self.connect()
+        fields = {"Host": "localhost", "Connection": "close", "Content-Length": len(body), **(headers or {})}
+        head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+        self._socket.sendall(f"{method} {url} HTTP/1.1\r\n{head}\r\n".encode() + body)
+
+    def getresponse(self) -> HttpResponse:
+        """Wait for the response. Closing it closes the connection."""
+        return HttpResponse(io.BufferedReader(SocketReader(self._socket)))
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
+    """Return the error for a failed connection to the agent's socket, with a hint on how to start or find the agent."""
+    start = "start the agent whose 'socket' setting is this path, or choose another socket with --socket"
+    if path.name == SOCKET_NAME:  # Only a socket with the default name can be in a state directory.
+        command = shell_command("gary agent --state-dir {}", path.absolute().parent)
+        start = (
+            f"start one with: {command}  (or choose a socket with --socket or a host with --host, or run 'gary setup')"
+        )
+    if path == SHARED_SOCKET:
+        start = "if the agent is installed as a systemd service, run: sudo systemctl start gary"
+    elif os.access(SHARED_SOCKET, os.F_OK):
+        start = f"this host has another agent socket: {shell_command('gary --socket {}', SHARED_SOCKET)}; or {start}"
+    if isinstance(error, FileNotFoundError):
+        return AgentUnreachable(f"cannot connect to the agent: socket {path} does not exist", start)
+    if isinstance(error, ConnectionRefusedError):
+        return AgentUnreachable(f"cannot connect to the agent: nothing is listening on {path}", start)
+    if isinstance(error, PermissionError):
+        return _permission_denied(path)
+    return AgentUnreachable(f"cannot connect to the agent at {path}: {error}", start)
+
+
+def _permission_denied(path: Path) -> AgentUnreachable:
+    """Return the error for a socket that the user may not open, with its owner and a hint on how to get access.
+
+    If a directory hides the socket, the owner and group of that directory are used.
+    """
+    visible = next(place for place in (path, *path.absolute().parents) if os.access(place, os.F_OK))
+    info = visible.stat()
+    try:
+        owner, group = visible.owner(), visible.group()
+    except KeyError:
+        owner, group = f"user {info.st_uid}", str(info.st_gid)
+    fix = "give your user access with the agent settings 'socket' and 'socket_group'"
+    if info.st_gid and info.st_mode & (stat.S_IWGRP if visible == path else stat.S_IXGRP):
+        fix = f"join the socket's group and log in again: {shell_command('sudo usermod -aG {} $USER', group)}"
+    hint = f"use sudo, or {fix} (access to the socket gives all privileges of the agent, which may be root)"
+    return AgentUnreachable(
+        f"cannot connect to the agent: permission denied for {path}, which belongs to {owner}", hint
+    )
+
+
+def decoded(text: bytes) -> Answer:
+    try:
+        value = json.loads(text)
+    except ValueError as error:
+        raise CommandError(ErrorCode.INTERNAL, "the agent's response is not valid JSON") from error
+    if not isinstance(value, dict):
+        raise CommandError(ErrorCode.INTERNAL, "the agent's response is not a JSON object")
+    return value
+
+
+def _checked(answer: Answer) -> Answer:
+    error = error_in(answer)
+    if error is not None:
+        raise error
+    return answer

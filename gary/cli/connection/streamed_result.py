@@ -1,0 +1,32 @@
+"""Follow a command whose response is a stream of progress messages and then a result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from gary.cli.connection.client import Answer
+from gary.cli.exit_codes import NotConverged
+from gary.cli.terminal import print_json, print_stderr
+from gary.model.reasons import describe
+
+
+def streamed_result(
+    items: Iterable[Answer], key: str, awaited: str, *, as_json: bool, warnings: Sequence[str] = ()
+) -> Answer:
+    """Print the progress on stderr, or every item as a line of JSON. Return the result: the item that has ``key``.
+
+    Raises ``NotConverged`` if there is none. ``awaited`` completes "the agent closed the connection before ...".
+    ``warnings`` are added to the first line of JSON, because scripts do not expect another kind of line.
+    """
+    result = None
+    for item in items:
+        if as_json:
+            print_json({**item, "warnings": [*warnings, *item.get("warnings", ())]} if warnings else item)
+            warnings = ()
+        if key in item:
+            result = item
+        elif "message" in item and not as_json:
+            print_stderr(describe(str(item["message"])))
+    if result is None:
+        raise NotConverged(f"the agent closed the connection before {awaited}")
+    return result

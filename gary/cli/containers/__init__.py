@@ -1,0 +1,1 @@
+"""The commands for single containers: ``logs``, ``exec``, ``cp``, ``port-forward`` and ``run``."""

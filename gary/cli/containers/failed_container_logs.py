@@ -1,0 +1,123 @@
+"""Fetch and format the logs of failed containers and the output of failed health checks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
+
+from gary.cli.connection.client import Answer, Client
+from gary.cli.exit_codes import AgentUnreachable
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import is_one_off
+from gary.model.reasons import describe
+from gary.protocol import operations as ops
+from gary.text.printable import printable
+from gary.text.shell_commands import shell_command
+
+LINES_SHOWN = 20
+"""How many log lines of each failed container are shown after a failed deploy."""
+SERVICES_SHOWN = 3
+CHECK_STREAM = "healthcheck"
+_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+
+
+def plain(line: object) -> str:
+    """Return a line of a container's output without its colour codes and tabs, and with other controls escaped."""
+    return printable(_COLOUR.sub("", str(line)).expandtabs())
+
+
+def heading(failure: Answer) -> str:
+    """Return the line that introduces a failed container's logs: the replica, the node, the time and the reason."""
+    generation = f" (generation {failure['generation']})" if "generation" in failure else ""
+    at = failure.get("at")
+    when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
+    reason = describe(str(failure.get("reason")))
+    verb = "ended" if is_one_off(str(failure.get("slot"))) else "failed"
+    return f"{failure.get('slot')}{generation} {verb} on {failure.get('node_name')}{when}: {reason}"
+
+
+def lines(failure: Answer) -> Iterator[Answer]:
+    """Yield a failed container's log lines, then its health check's output, in the item format of ``gary logs``.
+
+    The lines are not escaped yet.
+    """
+    common = {key: failure.get(key) for key in ("slot", "node_name", "generation", "at", "reason")}
+    yield from ({**common, **line} for line in failure.get("lines", ()))
+    dated = {"timestamp": failure["timestamp"]} if "timestamp" in failure else {}
+    for line in str(failure.get("check_output", "")).splitlines():
+        yield {**common, "stream": CHECK_STREAM, "line": line, **dated}
+
+
+def text(line: Answer) -> str:
+    return ("health check: " if line.get("stream") == CHECK_STREAM else "") + plain(line.get("line", ""))
+
+
+def previous(
+    items: Iterable[Answer], source: str, warn: Callable[[str], None], *, is_filtered: bool = False
+) -> list[Answer]:
+    """Return the failed containers in a ``gary logs --previous`` response, oldest first.
+
+    ``warn`` is called for each node whose logs are unavailable. Raises ``CommandError`` if there is no failed
+    container, unless a filter by time may have left one out.
+    """
+    answer = list(items)
+    for item in answer:
+        if "unavailable" in item:
+            warn(
+                f"warning: cannot get the logs of failed containers from {item.get('node_name')}: {item['unavailable']}"
+            )
+        elif "lost" in item:
+            warn(
+                f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command again"
+            )
+    found = [item for item in answer if "lines" in item]
+    if not found and not (is_filtered and any("unavailable" in item for item in answer)):
+        message = f"no logs of a failed container are stored for {source}" + (" at that time" if is_filtered else "")
+        command = shell_command("gary logs {}", source)
+        raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: {command}")
+    return sorted(found, key=lambda failure: failure.get("at", 0.0))
+
+
+def failing_checks(status: Answer) -> list[str]:
+    """Return the output of one failing health check for each service, as lines for ``gary status``."""
+    checked = _one_per_service(entry for entry in status.get("failures", ()) if entry.get("check_output"))
+    return [
+        line
+        for failure in checked
+        for line in (heading(failure), *(f"  | {plain(entry['line'])}" for entry in lines(failure)))
+    ]
+
+
+def evidence(client: Client, app: str, status: Answer) -> list[str]:
+    """Fetch the last log lines of one failed container per service, for the error message of a failed deploy.
+
+    Returns an empty list if no container has failed.
+    """
+    report = []
+    for failure in _one_per_service(status.get("failures", ()))[:SERVICES_SHOWN]:
+        service, _, index = str(failure.get("slot")).partition("/")
+        try:
+            items = list(
+                client.stream(ops.LOGS, app=app, service=service, index=index, tail=LINES_SHOWN, previous=True)
+            )
+        except (CommandError, AgentUnreachable) as error:
+            report += [heading(failure), f"  cannot get the container's logs: {error.message}"]
+            continue
+        stored = next(
+            (item for item in items if item.get("node_name") == failure.get("node_name") and "lines" in item), None
+        )
+        report += [heading(stored or failure), *(f"  | {text(line)}" for line in lines(stored or failure))]
+        if stored is not None and not stored["lines"]:
+            report.append("  The container wrote no logs.")
+        else:
+            report.append(f"  Full logs: {shell_command('gary logs {}/{} --previous', app, service)}")
+    return report
+
+
+def _one_per_service(failures: Iterable[Answer]) -> list[Answer]:
+    """Return the first failure of each service. That is the most recent, because a status lists the newest first."""
+    found: dict[str, Answer] = {}
+    for failure in failures:
+        found.setdefault(str(failure.get("slot")).partition("/")[0], failure)
+    return list(found.values())

@@ -1,0 +1,238 @@
+"""``gary deploy``: deploy or update an application from its Compose files."""
+
+import contextlib
+import dataclasses
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.connection.client import Answer
+from gary.cli.deploy.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    print_host_loss,
+    wait_and_report,
+    wait_for_replication,
+    wait_for_upgrade,
+    warn_about_networks,
+    warn_before_change,
+)
+from gary.cli.options import AsJson, Verbose, Yes, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_stdout, progress_message
+from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.client.local_artifacts import LocalArtifacts
+
+RETRY_ADVICE = "gary.retry_advice"
+"""A command that deploys a temporary file puts its own advice under this key of ``context.meta``."""
+
+
+@subcommand(
+    "gary deploy",
+    "gary deploy app.yaml --dry-run",
+    "gary deploy --no-build",
+    "gary deploy --take-over",
+    "gary deploy --keep-image db",
+    "gary deploy app.yaml --name shop-test",
+    "gary deploy -f compose.yaml -f production.yaml --profile metrics",
+)
+def deploy(
+    context: typer.Context,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            help="Compose file, or - for standard input. Default: the files that docker compose would use.",
+        ),
+    ] = None,
+    files: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--file", "-f", metavar="FILE", help="Compose file that is merged over the previous ones; repeatable."
+        ),
+    ] = None,
+    profiles: Annotated[
+        list[str] | None,
+        typer.Option("--profile", metavar="PROFILE", help="Also run the services of this Compose profile; repeatable."),
+    ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
+    ] = False,
+    detach: Annotated[
+        bool,
+        typer.Option(
+            "--detach",
+            "-d",
+            help=(
+                "Exit as soon as the deployment, its images and its files are stored on enough nodes, without "
+                "waiting for healthy containers."
+            ),
+        ),
+    ] = False,
+    build: Annotated[
+        bool | None,
+        typer.Option(
+            "--build/--no-build",
+            help=(
+                "Build the images of all services that have 'build', or of none. Default: build them unless "
+                "pull_policy says otherwise."
+            ),
+        ),
+    ] = None,
+    keep_images: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--keep-image",
+            metavar="SERVICE",
+            help="Keep the deployed image of this service, even if its tag has moved; repeatable.",
+        ),
+    ] = None,
+    name: Annotated[str | None, typer.Option(help="Application name. Overrides the name in the Compose file.")] = None,
+    env_files: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--env-file",
+            metavar="FILE",
+            help="File with variables for interpolation, which is read instead of .env; repeatable.",
+        ),
+    ] = None,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace", help="Update the deployment with this name even if it was deployed from a different file."
+        ),
+    ] = False,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help=(
+                "Replace the containers that Docker Compose runs for this project on one of the hosts, and keep their "
+                "data and images. Shows the plan and asks first."
+            ),
+        ),
+    ] = False,
+    use_data: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--use-data",
+            metavar="HOST[:APP]",
+            help=(
+                "Start on this data if the deploy could mean several sets. The error lists the choices, and the other "
+                "data is kept; repeatable."
+            ),
+        ),
+    ] = None,
+    new_data: Annotated[
+        bool,
+        typer.Option(
+            "--new-data",
+            help="Create volumes and directories even if another host has that data, or is down and may have it.",
+        ),
+    ] = False,
+    no_way_back: Annotated[bool, typer.Option("--no-way-back", hidden=True)] = False,  # Only Gary 0.17 needs it.
+    yes: Yes = False,
+    as_json: AsJson = False,
+    verbose: Verbose = False,
+) -> None:
+    """Deploy or update an application from a Compose file.
+
+    Builds images if necessary, starts the containers on the cluster's nodes, and waits until they are healthy. Secrets,
+    configs and bind mounts with a relative path are uploaded to the nodes. GARY_FILES_MAX sets the upload size limit
+    for each path (default: 1g).
+
+    If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
+    it refuses. --keep-image keeps the old image, and --yes takes the new one. To choose for good, set the service's
+    pull_policy to 'missing' or 'always'.
+
+    A note appears only when its cause is new, and the build log only if the build fails. --verbose shows the log, where
+    the deployment is saved, and what the loss of a node does to each service.
+
+    On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
+    states.
+    """
+    from gary.cli.images.early_connection import connect_early
+
+    connection = connect_early(context.with_resource(contextlib.ExitStack()))
+    from gary.cli.deploy.compose_files import ComposeSelection, read_application
+    from gary.cli.deploy.skipped_services import check_none_is_deployed
+    from gary.cli.deploy.take_over import plan_take_over
+    from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
+    from gary.cli.images.drill_builds import with_own_tags
+    from gary.cli.images.local_artifacts import prepare_artifacts
+    from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
+    from gary.cli.uploads.deploy_bundle import create_bundle
+    from gary.cli.uploads.payload_spool import PayloadSpool
+    from gary.spec import to_json
+    from gary.spec.domains import declared_domains
+
+    choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
+    found = read_application(choice, client(context))
+    check_none_is_deployed(found, client(context))
+    found = found if build is False else with_own_tags(found, client(context))
+    kept = images_to_keep(found.spec, keep_images or ())
+    body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "no_way_back": no_way_back}
+    body |= {"take_over": take_over}
+    body |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
+    body |= {"use_data": use_data} if use_data else {}
+    outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
+    warned: list[str] = []
+    with contextlib.ExitStack() as taking_over:
+        with contextlib.ExitStack() as temporary_files:
+            artifacts, app = PayloadSpool(temporary_files), found.spec.name
+            bundle = create_bundle(found, client(context), body, artifacts)
+            planned = plan_take_over(client(context), bundle.spec, body) if take_over else None
+            if planned is not None:
+                planned.show(asks=not (dry_run or yes))
+                kept |= planned.images
+            local_artifacts = prepare_artifacts(
+                found,
+                client(context),
+                artifacts,
+                bundle.blobs,
+                build=build,
+                dry_run=dry_run,
+                kept=kept,
+                connection=connection,
+                is_verbose=verbose,
+            )
+
+            def send(chosen: "LocalArtifacts") -> Answer:
+                chosen = dataclasses.replace(chosen, preview=lambda plan: warned.extend(warn_before_change(plan)))
+                with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
+                    return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
+
+            if planned is not None and not dry_run:
+                taking_over.enter_context(planned.explaining_failure())
+            answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
+        answer = with_unsaved_data_warnings(answer, found)
+        shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
+        is_planned = dry_run or bool(answer.get("waits_for"))
+        print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
+        if answer.get("waits_for"):
+            wait_for_upgrade(answer, detach=detach)
+            return
+        if not dry_run and not detach:
+            flags = {"--replace": replace, "--build": build, "--no-build": build is False}
+            flags |= {"--no-way-back": no_way_back, "--take-over": take_over}
+            advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
+            if answer.get("created") or planned is not None:
+                advice = context.meta.get(
+                    RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
+                )
+            wait_and_report(client(context), answer, timeout_s, as_json, advice)
+        else:
+            if not dry_run:
+                wait_for_replication(client(context), answer, timeout_s)
+            warn_about_networks(answer)
+    if not as_json:
+        for service in () if dry_run else found.spec.services:
+            print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
+        print_host_loss(answer, None if dry_run or detach else client(context), is_verbose=verbose or dry_run)

@@ -1,0 +1,176 @@
+"""The steps that ``gary deploy``, ``scale`` and ``restart`` share: print changes, wait, and report the result."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Collection, Iterator
+from typing import Annotated
+
+import typer
+
+from gary.cli.application_names import hint_if_service_name
+from gary.cli.connection.client import Answer, Client
+from gary.cli.exit_codes import AgentUnreachable, NotConverged
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.model.errors import CommandError
+from gary.model.reasons import ReasonCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
+from gary.text.shell_commands import shell_command
+
+WAIT_TIMEOUT_S = 300.0
+INTERRUPTED_CHANGE = "interrupted; the change may have been applied anyway"
+Detach = Annotated[
+    bool, typer.Option("--detach", "-d", help="Do not wait for containers to become healthy or for jobs to finish.")
+]
+Timeout = Annotated[
+    float,
+    typer.Option(
+        "--timeout", metavar="SECONDS", help="Maximum time to wait for containers to become healthy and jobs to finish."
+    ),
+]
+
+
+def change_services(
+    agent: Client, operation: Operation, app: str, activity: str, as_json: bool, **arguments: object
+) -> Answer:
+    """Run an operation whose command takes ``APP[/SERVICE]``, print the changes, and return the response."""
+    with (
+        progress_message(activity),
+        explain_ctrl_c(INTERRUPTED_CHANGE, app),
+        hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation.name, found, app)),
+    ):
+        answer = agent.call(operation, app=app, **arguments)
+    print_changes(answer, as_json, dry_run=False)
+    return answer
+
+
+def warn_before_change(plan: Answer) -> list[str]:
+    """Say which failovers the planned change ends. Return the lines that were printed."""
+    from gary.cli.deploy.plan_output import failover_warnings
+
+    lines = [f"warning: {warning}" for warning in failover_warnings(plan)]
+    print_stderr(*lines)
+    return lines
+
+
+def print_changes(
+    answer: Answer, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
+) -> None:
+    """``warned``: the lines of ``warn_before_change``, which are not repeated."""
+    from gary.cli.deploy.plan_output import change_lines, failover_warnings, warning_lines
+
+    if as_json:
+        lowered = failover_warnings(answer)
+        print_json({**answer, "warnings": [*lowered, *answer.get("warnings", ())]} if lowered else answer)
+        return
+    lines = change_lines(answer)
+    name = answer.get("name")
+    verb = "would be " if dry_run else ""
+    outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
+    print_stdout(f"{name}: {outcome if lines else 'nothing to change'}")
+    for line in lines:
+        print_stdout(f"  {line}")
+    for note in answer.get("notes", ()):
+        print_stderr(f"note: {note}")
+    if not lines and not any(row.get("outcome") == "waits" for row in answer.get("host_loss", ())):
+        return
+    for warning in (line for line in warning_lines(answer) if line not in warned):
+        print_stderr(warning)
+    if with_members and not dry_run and (durable_on := answer.get("durable_on")):
+        print_stderr(f"saved on {', '.join(map(str, durable_on))}")
+
+
+def print_host_loss(answer: Answer, agent: Client | None = None, *, is_verbose: bool = False) -> None:
+    """Print what a loss does according to a deploy's plan. With ``agent``, check that against the running services."""
+    from gary.cli.deploy.plan_output import host_loss_lines, without_known_outcomes
+
+    if agent is not None and any(row.get("outcome") == "fails_over" for row in answer.get("host_loss", ())):
+        from gary.cli.status.protection import with_present_outcomes
+
+        answer = with_present_outcomes(agent.call, answer)
+    for line in host_loss_lines(answer if is_verbose else without_known_outcomes(answer)):
+        print_stderr(line)
+
+
+def warn_about_networks(answer: Answer) -> None:
+    from gary.cli.networks.network_output import network_warnings
+
+    for line in network_warnings(answer):
+        print_stderr(line)
+
+
+@contextlib.contextmanager
+def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
+    """Print ``message`` and a hint to check the status of ``app`` if Ctrl-C interrupts the ``with`` block."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        print_stderr(f"{message}; check with: {shell_command('gary status {}', app)}")
+        raise
+
+
+def wait_for_replication(client: Client, answer: Answer, timeout_s: float) -> None:
+    from gary.cli.images.copies_wait import wait_for_copies
+
+    if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
+        with explain_ctrl_c("interrupted; the deploy continues in the cluster", str(answer.get("name"))):
+            wait_for_copies(client, answer, timeout_s)
+
+
+def wait_and_report(
+    client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
+) -> None:
+    from gary.cli.deploy.deploy_wait import wait_until_converged
+    from gary.cli.replication.first_copies import copy_warnings
+    from gary.cli.status.problems_output import replica_warnings
+
+    started, name = time.monotonic(), str(answer.get("name"))
+    with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
+        status = wait_until_converged(
+            client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
+        )
+    wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
+    warn_about_networks(status)
+    for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
+        print_stderr(line)
+    if "host_loss" in answer:  # The plan cannot know the volumes of an image that has not run yet.
+        from gary.core.client.image_volumes import anonymous_data_warning
+
+        planned = {row.get("service") for row in answer["host_loss"]}
+        for service in (each for each in status.get("bound_by_anonymous_volumes", ()) if each not in planned):
+            print_stderr(f"warning: {anonymous_data_warning(service)}")
+    healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
+    completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
+    scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))
+    counts = f"{healthy - completed - scheduled} healthy" + (f", {completed} completed" if completed else "")
+    counts += f", {scheduled} scheduled" if scheduled else ""
+    if not as_json:
+        print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
+        print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
+
+
+def published_lines(client: Client, app: str, status: Answer) -> list[str]:
+    """Return where clients reach the published ports."""
+    from gary.cli.deploy.progress_output import address_lines
+
+    has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
+    try:
+        found = client.call(ops.ENDPOINTS, app=app) if has_ports else {}
+    except (CommandError, AgentUnreachable) as error:
+        command = shell_command("gary endpoints {}", app)
+        print_stderr(f"cannot list the published ports ({error.message}); try: {command}")
+        return []
+    return address_lines(status, found)
+
+
+def wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
+    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
+    nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
+    name = answer.get("name")
+    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
+    if not detach:
+        status = shell_command("gary status {}", name)
+        raise NotConverged(f"{message}.", f"Until then {name} keeps running unchanged; see: {status}")
+    print_stderr(message)

@@ -1,0 +1,322 @@
+"""Wait for a deployment to converge after ``gary deploy``: poll its status, show progress, and time out.
+
+``wait_until_converged`` polls the status, ``DeployWatch`` decides whether to keep waiting, and a ``ProgressView``
+displays it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from enum import StrEnum
+from typing import TYPE_CHECKING, Protocol
+
+from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.containers import failed_container_logs
+from gary.cli.deploy import rolling_update_status
+from gary.cli.deploy.progress_output import progress_page, service_summaries
+from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.networks.addresses_output import holder_lines
+from gary.cli.networks.network_output import network_warnings
+from gary.cli.output.cells import cell, reason_cell, rows_of
+from gary.cli.replication.replication_output import restore_advice
+from gary.cli.status.problems_output import causes_with_fixes
+from gary.cli.status.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
+from gary.model.errors import CommandError, ErrorCode, GaryError
+from gary.model.problem_codes import ProblemCode
+from gary.model.reasons import ReasonCode
+from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+# The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
+POLL_INTERVAL_S = 0.2
+FIRST_POLL_INTERVAL_S = 0.1
+"""Pauses grow from this to ``POLL_INTERVAL_S``, so a quick deploy ends soon and a slow one costs the agent little."""
+STALL_TIMEOUT_S = 15.0
+"""A deploy counts as stuck when nothing has changed for this long and nothing is in progress.
+
+This is longer than one round of finding nodes for replicas, and short enough for a user to wait.
+"""
+AGENT_DOWN_TIMEOUT_S = 5.0
+"""How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
+
+_PAUSE_SHARE = 0.03
+"""The length of a pause as a share of the time waited so far."""
+_PROBLEM_STATES = frozenset({"failing", "unkept", "held"})
+_SETTLED_STATES = _PROBLEM_STATES | {"healthy", "completed", "scheduled", "withdrawn"}
+
+
+class Progress(StrEnum):
+    GOING_ON = "going on"
+    WHOLE = "whole"
+    STUCK = "stuck"
+    LATE = "late"
+    JOB_FAILED = "job failed"
+    REPLACED = "replaced"
+
+
+class DeployWatch:
+    """Decides from successive statuses whether a deploy has converged, failed, stalled or timed out.
+
+    ``generation`` is the version number of the deploy. Two concurrent deploys can get the same number, so ``stamp``
+    tells them apart if the agent provides one.
+    """
+
+    def __init__(self, generation: object, timeout_s: float, now: float, stamp: object = None) -> None:
+        self._stamp = stamp
+        self._generation = generation
+        self._deadline = now + timeout_s
+        self._snapshot: object = None
+        self.unchanged_since = now
+
+    def judge(self, status: Answer | None, now: float) -> Progress:
+        """Return the deploy's progress, given the latest status.
+
+        ``status`` is None if the request failed. If requests keep failing, the deploy counts as stuck.
+        """
+        if status is not None and _is_deployed(status) and self.is_awaited(status):
+            return Progress.WHOLE
+        if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
+            return Progress.REPLACED
+        if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
+            return Progress.JOB_FAILED
+        snapshot = None if status is None else _snapshot(status)
+        if snapshot != self._snapshot or (status is not None and not _is_settled(status)):
+            self._snapshot, self.unchanged_since = snapshot, now
+        if now >= self._deadline:
+            return Progress.LATE
+        return Progress.STUCK if now - self.unchanged_since >= STALL_TIMEOUT_S else Progress.GOING_ON
+
+    def is_awaited(self, status: Answer) -> bool:
+        """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
+        if self._stamp and status.get("stamp"):
+            return status["stamp"] == self._stamp or rolling_update_status.was_rolled_back(status, self._stamp)
+        return status.get("generation") == self._generation
+
+    def is_later(self, generation: object) -> bool:
+        return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
+
+
+def _is_deployed(status: Answer) -> bool:
+    """Whether the deployment is whole, apart from scheduled runs. A deploy does not wait for those."""
+    codes = {row.get("code") for row in rows_of(status, "problems")}
+    return status.get("state") == "whole" or (status.get("converged") is True and codes == {ProblemCode.RUN_OVERDUE})
+
+
+def _jobs(status: Answer, progress: str) -> list[Answer]:
+    return [slot for slot in status.get("slots", ()) if slot.get("job") == progress]
+
+
+def _snapshot(status: Answer) -> object:
+    keys = ("slot", "state", "node", "current", "reason")
+    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], transferred_bytes(status)
+
+
+def transferred_bytes(status: Answer) -> list[object]:
+    """Return the bytes stored so far of each image and large file. The result changes while transfers make progress."""
+    return [row.get("stored_bytes") for key in ("images", "large_files") for row in status.get(key, ())]
+
+
+def _is_settled(status: Answer) -> bool:
+    """Whether the deploy cannot converge without an outside event, usually because nothing is in progress."""
+    if any(reason_code(slot) == ReasonCode.NOT_COPIED for slot in status.get("slots", ())):
+        return True
+    if rolling_update_status.are_in_progress(status):
+        return False
+    if any(row.get("code") == ProblemCode.ADDRESS_NOT_HELD for row in rows_of(status, "problems")):
+        return False  # A claim command may still be running. It has its own time limit.
+    if status.get("state") == "converging" and any(
+        group.get("mode") and not group.get("is_replicated") for group in status.get("replication", ())
+    ):
+        return False
+    slots = status.get("slots", ())
+    if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
+        return False
+    states = [
+        "scheduled" if reason_code(slot) == ReasonCode.SCHEDULED else slot.get("job") or slot.get("state")
+        for slot in slots
+        if reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
+    ]
+    # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
+    # run for a long time.
+    return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _PROBLEM_STATES.isdisjoint(states))
+
+
+class ProgressView(Protocol):
+    def update(self, status: Answer) -> None: ...
+
+    def close(self) -> None: ...
+
+
+class ProgressLines:
+    """A progress display for logs and pipes, which prints each state of a replica once, and each recovery."""
+
+    def __init__(self) -> None:
+        self._current: set[tuple[object, ...]] = set()
+        self._shown: set[tuple[object, ...]] = set()
+        self._reasons: set[str] = set()
+        self._holders: list[str] = []
+
+    def update(self, status: Answer) -> None:
+        previous, self._current = self._current, set()
+        for slot in status.get("slots", ()):  # A slot has a row for each node that runs it.
+            state = slot.get("job") or slot.get("state")
+            row = slot.get("slot"), state, slot.get("node_name"), slot.get("current"), slot.get("reason")
+            self._current.add(row)
+            is_being_placed = state == "unkept" and not slot.get("reason")  # Every new replica begins like that.
+            if row not in (previous if state == "healthy" else self._shown) and not is_being_placed:
+                self._shown.add(row)
+                reason = reason_cell(slot.get("reason"))
+                is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
+                self._reasons.add(reason)
+                print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
+        before, self._holders = self._holders, holder_lines(status)
+        for line in (line for line in self._holders if line not in before):
+            print_stderr(line)
+
+    def close(self) -> None:
+        pass
+
+
+class ProgressTable:
+    """A progress display for terminals: a table of all replicas that is redrawn in place."""
+
+    def __init__(self, console: Console) -> None:
+        from rich.live import Live
+
+        self._live = Live(console=console, auto_refresh=False, transient=True)
+        self._live.start()
+
+    def update(self, status: Answer) -> None:
+        from rich.control import Control
+        from rich.segment import ControlType
+
+        self._live.update(progress_page(status, self._live.console.height), refresh=True)
+        # The terminal echoes ^C at the cursor. After a full-width line, that would add a line to the display.
+        self._live.console.control(Control(ControlType.CARRIAGE_RETURN))
+
+    def close(self) -> None:
+        self._live.update("")  # Otherwise stop() redraws the table at full length, which may be too long to erase.
+        self._live.stop()
+
+
+def wait_until_converged(
+    client: Client,
+    app: str,
+    generation: object,
+    timeout_s: float,
+    *,
+    stamp: object = None,
+    rollback_plan: str = "",
+    clock: Callable[[], float] = time.monotonic,
+    sleep: Callable[[float], None] = time.sleep,
+) -> Answer:
+    """Poll until ``app`` has converged at ``generation``, showing progress, and return the final status.
+
+    Raises ``NotConverged`` with the causes, the running replicas and the ``rollback_plan`` hint. If the status becomes
+    unavailable, raises that error instead.
+    """
+    started = clock()
+    watch = DeployWatch(generation, timeout_s, started, stamp)
+    view: ProgressView = ProgressTable(stderr_console()) if stderr_is_terminal() else ProgressLines()
+    try:
+        while True:
+            answer = status_or_error(client, app)
+            status = None if isinstance(answer, GaryError) else answer
+            if status is not None:
+                view.update(status)
+            progress = watch.judge(status, clock())
+            if (
+                status is not None
+                and progress is Progress.WHOLE
+                and not rolling_update_status.was_rolled_back(status, stamp)
+            ):
+                return status
+            unchanged_s = clock() - watch.unchanged_since
+            is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
+            if progress is not Progress.GOING_ON or is_agent_down:
+                break
+            sleep(min(max(FIRST_POLL_INTERVAL_S, (clock() - started) * _PAUSE_SHARE), POLL_INTERVAL_S))
+    finally:
+        view.close()
+    if isinstance(answer, GaryError):
+        raise status_unavailable_error(app, answer, unchanged_s)
+    if rolling_update_status.was_rolled_back(answer, stamp):
+        evidence = failed_container_logs.evidence(client, app, answer)
+        raise NotConverged(*rolling_update_status.rollback_message(app, answer, evidence), *restore_advice(answer))
+    if not watch.is_awaited(answer):
+        raise NotConverged(*_superseded_message(app, generation, answer, progress))
+    waited_s, evidence = clock() - started, failed_container_logs.evidence(client, app, answer)
+    raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
+
+
+def _not_converged_error(status: Answer, lines: Sequence[str]) -> NotConverged:
+    for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
+        if job.get("exit_code") in range(1, 256):
+            return JobFailed(lines, str(job.get("slot")), int(job["exit_code"]))
+    return NotConverged(*lines)
+
+
+def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
+    """Return the deployment's status, or the error if it may be temporary. Other errors are raised."""
+    try:
+        return brief_status(client, app)
+    except AgentUnreachable as error:
+        return error
+    except CommandError as error:
+        if error.code in TRANSIENT_ERRORS:
+            return error
+        raise
+
+
+def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> GaryError:
+    """Return the error to report when a deployment's status has been unavailable for ``silent_s`` seconds."""
+    if isinstance(error, AgentUnreachable):
+        command = shell_command("gary status {}", app)
+        hint = f"the deploy continues without this agent; run '{command}' on another node"
+        return AgentUnreachable("the agent on this host stopped responding", hint)
+    if isinstance(error, CommandError) and error.code is ErrorCode.NOT_FOUND:
+        return error
+    return NotConverged(
+        f"{app}: none of the deployment's nodes responded for {silent_s:.0f} s; check them with 'gary nodes'"
+    )
+
+
+def _superseded_message(app: str, generation: object, status: Answer, progress: Progress) -> list[str]:
+    outcome = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
+    return [
+        f"{app}: this deploy (generation {generation}) {outcome}.",
+        f"The current generation {status.get('generation')} is "
+        f"'{status.get('state')}'; to see where it came from, run: {shell_command('gary events {}', app)}",
+    ]
+
+
+def _not_converged_message(
+    app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
+) -> list[str]:
+    is_stuck = progress is Progress.STUCK
+    why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
+    if progress is Progress.JOB_FAILED:
+        why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
+    causes = (*causes_with_fixes(status), *rolling_update_status.lines(status), *problem_lines(status))
+    details = [f"  {line}" for line in causes]
+    unreplicated = (group for group in status.get("replication", ()) if not group.get("is_replicated"))
+    details += [
+        f"  {cell(group.get('name'))}: {cell(why)}" for group in unreplicated for why in group.get("problems", ())
+    ]
+    details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
+    outcome = "was deployed, but is degraded" if status.get("converged") else "did not converge"
+    lines = [f"{app} {outcome}: {why}.", *details, *evidence]
+    failing = [
+        slot.get("slot")
+        for slot in status.get("slots", ())
+        if slot.get("state") == "failing" and not slot.get("paused")
+    ]
+    if failing and not evidence:
+        command = shell_command("gary logs {}/{}", app, failing[0])
+        lines.append(f"To see the container's logs, if it started: {command}")
+    lines.append(f"The application stays deployed. To follow it: {shell_command('gary status {} --watch', app)}")
+    return [*lines, *filter(None, [rollback_plan]), *restore_advice(status)]

@@ -1,0 +1,84 @@
+"""The list of changes and warnings that ``gary deploy``, ``gary scale`` and ``gary restart`` print."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from gary.cli.connection.client import Answer
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+
+_HOST_LOSS: Final = {
+    "fails_over": "restarts on another host, from a copy of what it has written to disk",
+    "needs_promote": "waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
+    "waits": "waits for that host; the warnings say why, and what to change",
+    "cache": "restarts on another host without its data, which 'partition: heal' marks as a cache",
+    "no_other_host": "the data is lost, because no other available host can keep a copy; undrain or add a node",
+    "not_replicated": "the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
+}
+_LACKS: Final = {
+    "private_network": "waits for 'gary promote'; its network_mode rules out an automatic failover",
+    "third_node": (
+        "waits for 'gary promote'; 'partition: failover' needs three nodes that are up; if you have only two, add a "
+        "third machine with 'gary setup --voter HOST'"
+    ),
+}
+
+
+def change_lines(answer: Answer) -> list[str]:
+    """Return a line for each service that a deploy adds (``+``), removes (``-``) or changes (``~``)."""
+    signs = {"add": "+", "remove": "-"}
+    lines = []
+    for row in rows_of(answer, "changes"):
+        action = cell(row.get("action"))
+        if action != "keep":
+            # A change without a service applies to the whole application.
+            prefix = f"{cell(row['service'])}: " if row.get("service") else ""
+            lines.append(f"{signs.get(action, '~')} {prefix}{cell(row.get('detail') or action)}")
+    return lines
+
+
+def host_loss_lines(answer: Answer) -> list[str]:
+    """Return what happens to data and addresses if a host is lost, with one line for each outcome."""
+    names: dict[str, list[str]] = {}
+    for outcome in _HOST_LOSS:
+        for row in (row for row in rows_of(answer, "host_loss") if row.get("outcome") == outcome):
+            text = cell(row.get("now")) or _LACKS.get(cell(row.get("lacks")), _HOST_LOSS[outcome])
+            names.setdefault(text, []).append(cell(row.get("service")))
+    lines = [f"  {', '.join(each)}: {text}" for text, each in names.items()]
+    if _HOST_LOSS["fails_over"] in names:
+        lines.append("  not checked: zones, and the capacity that other applications need; see 'gary what-if'")
+    if services := list(as_strings(answer.get("address_changes"))):
+        lines.append(f"  {address_change(services)}")
+    return ["if a node is lost:", *lines] if lines else []
+
+
+def without_known_outcomes(answer: Answer) -> Answer:
+    """Leave out what an earlier deploy has already said about the loss of a host, unless it is a risk to data."""
+    before = as_mapping(answer.get("before"))
+    safe, changing = set(as_strings(before.get("fails_over"))), set(as_strings(before.get("address_changes")))
+
+    def is_known(row: Answer) -> bool:
+        return (
+            row.get("service") in safe and row.get("outcome") == "fails_over" and not (row.get("now") or "lacks" in row)
+        )
+
+    return {
+        **answer,
+        "host_loss": [row for row in rows_of(answer, "host_loss") if not is_known(row)],
+        "address_changes": [name for name in as_strings(answer.get("address_changes")) if name not in changing],
+    }
+
+
+def address_change(services: Sequence[str]) -> str:
+    return f"{', '.join(services)}: clients must use another address; to keep one, add 'address: IP' to x-gary"
+
+
+def failover_warnings(answer: Answer) -> list[str]:
+    lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
+    return [f"with this change, {lowered} will no longer fail over if a node is lost"] if lowered else []
+
+
+def warning_lines(answer: Answer) -> list[str]:
+    """Return the agent's warnings about a deploy, such as replicas that do not fit on any node."""
+    return [f"warning: {warning}" for warning in (*failover_warnings(answer), *as_strings(answer.get("warnings")))]

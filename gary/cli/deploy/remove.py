@@ -1,0 +1,105 @@
+"""``gary remove``: remove a deployment, and show progress while its containers stop."""
+
+import time
+from collections.abc import Iterator
+from typing import Annotated
+
+import typer
+
+from gary.cli.connection.client import Answer, Client
+from gary.cli.options import App, AsJson, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
+
+WAIT_TIMEOUT_S = 300.0
+POLL_INTERVAL_S = 0.2
+QUIET_S = 1.0
+"""No progress is printed for a removal that finishes within this time."""
+
+
+@subcommand("gary remove shop")
+def remove(
+    context: typer.Context,
+    app: App,
+    detach: Annotated[bool, typer.Option("--detach", "-d", help="Do not wait for the containers to exit.")] = False,
+    timeout_s: Annotated[
+        float, typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for the containers to exit.")
+    ] = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Stop and remove an application on all nodes.
+
+    Each service is stopped after the services that depend on it have exited.
+
+    Named volumes, bind mounts and replicated data are kept, and a later deploy continues with them. Replicated data
+    stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'.
+
+    An instance that 'gary drill --keep' has left is removed with its data.
+    """
+    agent = client(context)
+    with progress_message(f"removing {app}"):
+        answer = agent.call(ops.REMOVE, app=app)
+    if not detach:
+        try:
+            _follow(agent, app, timeout_s)
+        except KeyboardInterrupt:
+            print_stderr(f"interrupted; {app} is removed, and its containers continue to stop")
+            raise
+    if as_json:
+        print_json(answer)
+    else:
+        print_stdout(f"removed {answer.get('removed', app)}")
+        for line in _notes(app, answer):
+            print_stderr(line)
+
+
+def _notes(app: str, answer: Answer) -> Iterator[str]:
+    """Say where the data is, and how to reach what Docker Compose would not find."""
+    for row in answer.get("kept_data", ()):
+        yield f"data kept on {row['node_name']}: {', '.join(row['names'])}"
+    export, hosts = shell_command("gary export-data {}", app), answer.get("data_hosts", ())
+    if answer.get("has_replicated_data"):
+        yield f"its replicated data is kept; before you use it with Docker Compose, run: {export}"
+    if answer.get("has_replicated_data") and len(hosts) > 1:
+        yield (f"its data is on {', '.join(map(str, hosts))}, and Compose needs it on one host; that command says how")
+
+
+def _follow(agent: Client, app: str, timeout_s: float) -> None:
+    began_s, printed = time.monotonic(), ""
+    while progress := _progress(_holders(agent, app)):
+        waited_s = time.monotonic() - began_s
+        if waited_s >= timeout_s:
+            print_stderr(f"stopped waiting after {timeout_s:g} s; the removal continues: {progress}")
+            return
+        if progress != printed and waited_s >= QUIET_S:
+            print_stderr(printed := progress)
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _holders(agent: Client, app: str) -> Answer:
+    """Ask the agent which nodes still have the deployment.
+
+    The result is empty if all of them are unreachable. They stop its containers when they come back.
+    """
+    try:
+        return agent.call(ops.HOLDERS, app=app)
+    except CommandError as error:
+        if error.code is not ErrorCode.UNAVAILABLE:
+            raise
+        return {}
+
+
+def _progress(holders: Answer) -> str:
+    """Return a line that shows which containers are still stopping, or "" when the removal is complete.
+
+    It names services if the local node has the deployment. Otherwise it can only name nodes.
+    """
+    if "removal" not in holders:
+        nodes = sorted(str(holder["name"]) for holder in holders.get("holders", ()))
+        return f"stopping containers on {', '.join(nodes)}" if nodes else ""
+    stopping = ", ".join(entry["service"] for entry in holders["removal"] if not entry["waits_for"])
+    waiting = ", ".join(entry["service"] for entry in holders["removal"] if entry["waits_for"])
+    return f"stopping {stopping or 'the last containers'}" + (f"; then {waiting}" if waiting else "")

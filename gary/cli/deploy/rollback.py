@@ -1,0 +1,76 @@
+"""``gary rollback``: deploy an earlier generation of an application again."""
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.connection.client import Answer
+from gary.cli.deploy.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Detach,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    wait_and_report,
+    wait_for_upgrade,
+    warn_before_change,
+)
+from gary.cli.options import App, AsJson, Yes, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import confirm, print_stderr, progress_message
+from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
+
+
+@subcommand("gary rollback shop", "gary rollback shop 12 --dry-run")
+def rollback(
+    context: typer.Context,
+    app: App,
+    generation: Annotated[
+        int | None,
+        typer.Argument(
+            metavar="[GENERATION]",
+            min=1,
+            max=999_999_999,
+            help="A number from 'gary history'. Default: the last earlier version that did not fail.",
+        ),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")] = False,
+    yes: Yes = False,
+    detach: Detach = False,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Deploy an earlier generation again, with its images, files, secrets and replica counts.
+
+    It needs no Compose file and no registry. Data in volumes is not rolled back. If the rollback would bring back an
+    old value of a secret, the command says so first, and asks in a terminal.
+    """
+    agent, app = client(context), app.lower()
+    with progress_message(f"planning the rollback of {app}"):
+        plan = agent.call(ops.ROLLBACK, app=app, generation=generation, dry_run=True)
+    target = plan.get("to_generation")
+    print_stderr(f"{app}: {'would roll' if dry_run else 'rolling'} back to generation {target}")
+    _warn_of_old_secrets(plan, asks=not (yes or as_json or dry_run))
+    if dry_run:
+        print_changes(plan, as_json, dry_run=True)
+        return
+    warned = warn_before_change(plan)
+    with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
+        answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan.get("from_stamp"))
+    print_changes(answer, as_json, dry_run=bool(answer.get("waits_for")), warned=warned)
+    if answer.get("waits_for"):
+        wait_for_upgrade(answer, detach=detach)
+    elif not detach:
+        advice = f"To choose another generation, see: {shell_command('gary history {}', app)}"
+        wait_and_report(agent, answer, timeout_s, as_json, advice)
+
+
+def _warn_of_old_secrets(plan: Answer, *, asks: bool) -> None:
+    if not (names := list(map(str, plan.get("old_secrets", ())))):
+        return
+    what = f"old values of the secrets {', '.join(names)}" if names[1:] else f"an old value of the secret {names[0]}"
+    print_stderr(f"warning: this brings back {what}")
+    if asks:
+        confirm("Roll back anyway?")

@@ -1,0 +1,40 @@
+"""Read the state of rolling updates and rollbacks from a deployment's status, and format it for display."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gary.cli.connection.client import Answer
+from gary.cli.output.cells import rows_of
+from gary.model.reasons import describe
+from gary.text.shell_commands import shell_command
+
+
+def lines(status: Answer) -> list[str]:
+    """Return a line for each service's rolling update, with its state and the reason."""
+    return [
+        f"{update.get('service')} {update.get('state')}"
+        + (f": {describe(str(update['reason']))}" if update.get("reason") else "")
+        for update in rows_of(status, "updates")
+    ]
+
+
+def are_in_progress(status: Answer) -> bool:
+    """Whether a rolling update is in progress, including while it waits for a delay or monitors a new container."""
+    return any(update.get("under_way") for update in rows_of(status, "updates"))
+
+
+def was_rolled_back(status: Answer, stamp: object) -> bool:
+    """Whether the deploy identified by ``stamp`` failed and was rolled back."""
+    return bool(stamp) and status.get("rolled_back_from") == stamp
+
+
+def rollback_message(app: str, status: Answer, evidence: Sequence[str] = ()) -> list[str]:
+    """Return the error's lines for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
+    details = (f"  {line}" for line in lines(status))
+    command = shell_command("gary status {}", app)
+    fix = (
+        f"The deployment's state is now '{status.get('state')}'; see '{command}'. The next deploy retries "
+        "the update, even with the same file."
+    )
+    return [f"{app}: the update failed.", *details, *evidence, fix]

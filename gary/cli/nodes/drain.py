@@ -1,0 +1,99 @@
+"""``gary drain`` and ``gary undrain``: take a node out of service for maintenance, and put it back."""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.streamed_result import streamed_result
+from gary.cli.options import AsJson, MoveData, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_result, print_stderr, print_stdout, print_warnings
+from gary.protocol import operations as ops
+from gary.protocol.operations import DRAIN_TIMEOUT_S
+from gary.text.shell_commands import shell_command
+
+OptionalNode = Annotated[
+    str | None,
+    typer.Argument(metavar="[NODE]", help="Name or ID prefix of the node. Default: this node."),
+]
+
+
+@subcommand("gary drain", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data")
+def drain(
+    context: typer.Context,
+    node: OptionalNode = None,
+    timeout_s: Annotated[
+        float,
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            help="Maximum time to wait for the stateless replicas to move. After a timeout the node stays drained.",
+        ),
+    ] = DRAIN_TIMEOUT_S,
+    move_data: MoveData = False,
+    as_json: AsJson = False,
+) -> None:
+    """Move a node's stateless replicas away, and give it no new ones.
+
+    Each replacement is healthy before the old container stops. Replicas of global services stop, and running jobs
+    finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed,
+    unless you add --move-data.
+
+    The node stays drained, also after a reboot, until you run 'gary undrain'.
+    """
+    warnings = warn_about_protection(client(context), node, as_json=as_json)
+    try:
+        result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json, warnings=warnings)
+    except KeyboardInterrupt:
+        undo = shell_command("gary undrain {}", [node] if node else [])
+        print_stderr(f"interrupted; the node stays drained, and its replicas still move; to undo that, run: {undo}")
+        raise
+    if as_json:
+        return
+    print_stdout(f"drained {result.get('name')}")
+    staying = [f"  {row['application']}/{row['slot']}" for row in result.get("staying", ())]
+    staying += [f"  those of deployment {id[:8]}, to which you have no access" for id in result.get("withheld", ())]
+    if staying:
+        print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
+    print_warnings(result.get("warnings", ()))
+
+
+def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> Sequence[str]:
+    """Return which services have less protection without ``node``. Print that too, unless the output is JSON."""
+    if not node:
+        agent.require_one_host()
+    from gary.cli.status.protection import removal_warnings
+
+    warnings = removal_warnings(agent.call, node)
+    if not as_json:
+        print_warnings(warnings)
+    return warnings
+
+
+def drain_node(
+    agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool, warnings: Sequence[str] = ()
+) -> Answer:
+    """Drain ``node``, or this node, while showing the progress. Return the result."""
+    items = agent.stream(ops.DRAIN, node=node, timeout_s=timeout_s)
+    result = streamed_result(
+        items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json, warnings=warnings
+    )
+    if not moves_data or not (result.get("staying") or result.get("withheld")):
+        return result
+    from gary.cli.volumes.move_steps import move_staying
+
+    move_staying(agent, result, as_json=as_json)
+    return drain_node(agent, node, timeout_s, moves_data=False, as_json=as_json)
+
+
+@subcommand("gary undrain node-2")
+def undrain(context: typer.Context, node: OptionalNode = None, as_json: AsJson = False) -> None:
+    """Let a drained node take replicas again.
+
+    Global services start there at once. Other replicas do not move back until you run 'gary rebalance'.
+    """
+    answer = client(context).call(ops.UNDRAIN, node=node)
+    outcome = f"{answer.get('name')} takes replicas again; to move some there now, run: gary rebalance"
+    print_result(answer, outcome, as_json=as_json)

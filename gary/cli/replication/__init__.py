@@ -1,0 +1,1 @@
+"""The commands for replicated data: ``promote``, ``snapshots`` and ``export-data``."""

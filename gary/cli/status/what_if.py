@@ -1,0 +1,38 @@
+"""``gary what-if``: predict what the loss of a host or a zone would do."""
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.options import AsJson, client
+from gary.cli.subcommands import subcommand
+from gary.cli.terminal import print_json, print_warnings, progress_message, show
+
+
+@subcommand("gary what-if", "gary what-if node-2", "gary what-if --zone rack-1")
+def what_if(
+    context: typer.Context,
+    nodes: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[NODE]...", help="Nodes that die together. Default: a summary for each."),
+    ] = None,
+    zones: Annotated[
+        list[str] | None, typer.Option("--zone", metavar="ZONE", help="All nodes of this zone die. Repeatable.")
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Predict what happens to each replica and address if a host dies now. Nothing is changed."""
+    from gary.cli.status.what_if_facts import cluster_facts
+    from gary.cli.status.what_if_output import loss_page, losses_table
+
+    with progress_message("asking the applications' nodes"):
+        facts = cluster_facts(client(context).call)
+    lost = facts.lost_nodes(nodes or (), zones or ())
+    answer = facts.loss(lost) | facts.protection_without(lost) if lost else {"losses": facts.each_loss()}
+    if as_json:
+        print_json({**answer, "left_out": facts.left_out})
+        return
+    show(loss_page(answer) if lost else losses_table(answer["losses"]))
+    print_warnings(facts.left_out)
+    if facts.left_out:
+        print_warnings(["not checked: whether what is left out needs the same free capacity"])

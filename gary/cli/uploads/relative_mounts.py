@@ -1,0 +1,159 @@
+"""Decide for each bind mount with a relative path whether it is uploaded or mounted from the host, and pack it."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from gary.cli.output.sizes import format_size
+from gary.cli.terminal import progress_message
+from gary.cli.uploads.payload_spool import PayloadSpool
+from gary.cli.uploads.tar_archives import CannotUpload, Tree, packed, survey
+from gary.spec import Mount, MountType, Payload, Service, Spec
+from gary.spec.files import shown_path
+from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
+from gary.uploads.content_hashes import content_hash_of
+
+_NAMED_MAX = 3
+
+
+class RelativeMounts:
+    """Scans and packs the relative bind mounts of one deploy, reading each path only once.
+
+    Three attributes collect messages by relative path (``Mount.beside``). ``plans`` are shown in a dry run, ``notes``
+    in every deploy, and ``obstacles`` explain why a read-only path cannot be uploaded.
+    """
+
+    def __init__(self, spec: Spec, artifacts: PayloadSpool, size_bytes_max: int) -> None:
+        self._artifacts = artifacts
+        self._size_bytes_max = size_bytes_max
+        self._written = {
+            mount.source: mount.beside
+            for service in spec.services
+            for mount in service.mounts
+            if has_initial_contents(service, mount)
+        }
+        self._payloads: dict[object, Payload] = {}
+        self._content_hashes: dict[str, str] = {}
+        self.plans: dict[str, str] = {}
+        self.notes: dict[str, list[str]] = {}
+        self.obstacles: dict[str, CannotUpload] = {}
+
+    def scan(self, service: Service) -> Service:
+        """Return ``service`` with an archive for each read-only relative mount and a content hash for each writable
+        one.
+        """
+        return replace(service, mounts=tuple(self._scan_mount(service, mount) for mount in service.mounts))
+
+    def with_initial_contents(self, service: Service, wanted: Container[str]) -> Service:
+        """Return ``service`` with archives of the initial contents of its writable mounts whose paths are in
+        ``wanted``.
+        """
+
+        def filled(mount: Mount) -> Mount:
+            if not mount.imprint or mount.beside not in wanted:
+                return mount
+            payload = self._payload(mount, {})
+            return replace(mount, payload=payload) if payload else replace(mount, imprint=UNKNOWN)
+
+        return replace(service, mounts=tuple(map(filled, service.mounts)))
+
+    def _scan_mount(self, service: Service, mount: Mount) -> Mount:
+        if not mount.beside:
+            return mount
+        if _is_special(mount.source):
+            return self._use_host_path(mount, "is a socket, FIFO or device")
+        if has_initial_contents(service, mount):
+            if mount.source not in self._content_hashes:
+                self._content_hashes[mount.source] = content_hash_of(Path(mount.source), self._size_bytes_max)
+            return replace(mount, imprint=self._content_hashes[mount.source])
+        if not mount.read_only:
+            return mount.of_the_host()
+        if outer := [beside for source, beside in self._written.items() if is_within(mount.source, source)]:
+            self.plans[mount.beside] = (
+                f"is inside the writable mount {shown_path(outer[0])}, so it shows the data that a service writes there"
+            )
+            return mount
+        if _is_missing(mount.source):
+            return self._use_host_path(mount, "does not exist on this machine")
+        return replace(mount, payload=self._payload(mount, _mount_points(service, mount)))
+
+    def _use_host_path(self, mount: Mount, reason: str) -> Mount:
+        self.notes[mount.beside] = [
+            f"{reason}, so it is not uploaded; the container mounts {mount.source} from its own host"
+        ]
+        return mount.of_the_host()
+
+    def _payload(self, mount: Mount, mount_points: Mapping[str, bool]) -> Payload | None:
+        key = mount.source, *sorted(mount_points.items())
+        if key in self._payloads or mount.beside in self.obstacles:
+            return self._payloads.get(key)
+        data = [source for source in self._written if mount.read_only and is_within(source, mount.source)]
+        try:
+            tree = survey(Path(mount.source), self._size_bytes_max, data)
+            with progress_message(f"packing {shown_path(mount.beside)} ({_size_summary(tree)})"):
+                self._payloads[key] = self._artifacts.add_archive(shown_path(mount.beside), packed(tree, mount_points))
+        except CannotUpload as obstacle:
+            if mount.read_only:
+                self.obstacles[mount.beside] = obstacle
+            else:  # Not an error yet: a host may already have the data.
+                self.notes[mount.beside] = [f"is not uploaded: it {obstacle}"]
+            return None
+        self.notes[mount.beside] = list(_notes(tree, [os.path.relpath(source, mount.source) for source in data]))
+        if mount.read_only:
+            self.plans[mount.beside] = (
+                f"({_size_summary(tree)}) would be uploaded to each host that needs it, and mounted read-only"
+            )
+        return self._payloads[key]
+
+
+def _is_special(path: str) -> bool:
+    # Unlike the methods of Path, these functions do not raise for a directory without permission.
+    return os.path.exists(path) and not os.path.isfile(path) and not os.path.isdir(path)  # noqa: PTH110, PTH112, PTH113
+
+
+def _is_missing(path: str) -> bool:
+    try:
+        Path(path).stat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
+
+
+def _mount_points(service: Service, outer: Mount) -> dict[str, bool]:
+    """Return the mount points inside the mount ``outer``, as relative paths, and whether each is a directory.
+
+    The type of a host path is taken from this machine.
+    """
+    targets = {
+        posixpath.normpath(mount.target): mount.type is not MountType.BIND or not _is_non_directory(mount.source)
+        for mount in service.mounts
+    } | {file.target: False for file in service.files}
+    top = posixpath.normpath(outer.target)
+    return {posixpath.relpath(path, top): targets[path] for path in targets if path != top and is_within(path, top)}
+
+
+def _is_non_directory(path: str) -> bool:
+    return os.path.isfile(path) or _is_special(path)  # noqa: PTH113
+
+
+def _size_summary(tree: Tree) -> str:
+    files = sum(entry.isreg() for entry in tree.entries.values())
+    return (f"{files} file{'' if files == 1 else 's'}, " if tree.is_directory else "") + format_size(tree.size_bytes)
+
+
+def _notes(tree: Tree, data: Sequence[str]) -> Iterator[str]:
+    if tree.left_out:
+        yield f"is uploaded without its sockets, FIFOs and devices: {_first_names(tree.left_out)}"
+    if data:
+        yield f"is uploaded without the paths that services mount as writable: {_first_names(data)}"
+    if links := tree.escaping_links:
+        yield f"has symlinks that point outside it, and their targets are not uploaded: {_first_names(links)}"
+
+
+def _first_names(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _NAMED_MAX} more" if names[_NAMED_MAX:] else ""
+    return ", ".join(map(repr, sorted(names)[:_NAMED_MAX])) + more

@@ -1,0 +1,1 @@
+"""The commands that list, move, release and accept the data of services."""

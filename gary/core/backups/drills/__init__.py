@@ -1,0 +1,1 @@
+"""Remove the instance of a drill and its restored data."""

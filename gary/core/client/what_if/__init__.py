@@ -1,0 +1,1 @@
+"""Predict what the loss of some nodes would do. No IO."""

@@ -1,0 +1,109 @@
+"""Refuse an edit of the file after which a service could not run with all its data."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import permutations
+
+from gary.core.commands.command import Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.replication.replicated_groups import GroupSpec, can_continue, replicated_groups
+from gary.core.deployments.volumes.data_check import described
+from gary.core.deployments.volumes.data_mounts import data_without_writer
+from gary.core.deployments.volumes.data_places import (
+    all_copies,
+    data_nodes,
+    has_any_data,
+    stopped_slots,
+    volume_nodes,
+    where,
+    with_retained,
+)
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Generation, NodeId, Slot, index_of, service_of
+from gary.spec import Spec, sources
+from gary.text.shell_commands import shell_command
+
+
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: Json) -> set[str]:
+    """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt.
+
+    Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.
+    """
+    retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
+    after = replace(with_retained(state, retained, here.node), specs={Generation("", 0, here.node): spec}, groups=())
+    if not (has_any_data(after) or any(service.group for service in spec.services)):
+        return set()
+    for slot in after.current_replicas:
+        _check_one_host(here, state, after, slot)
+    _check_old_stores(here, state, after)
+    for id, group in replicated_groups(after).items():
+        _check_one_home(here, state, group)
+        before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
+        if before is None or entry is None or can_continue(after, group, before.sources):
+            continue
+        slots = listed(group.writers)
+        planned["notes"].append(f"replication begins again for {slots}, because the volumes change: one restart")
+    reasons = ((slot, data_without_writer(after, (slot,))) for slot in after.current_replicas)
+    bound = {service_of(slot): reason for slot, reason in reasons if reason}
+    planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
+    return set(bound)
+
+
+def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None:
+    """Refuse to join slots on different hosts. Those with only anonymous volumes have no claims that would show it."""
+    homes = data_nodes(state, group.writers)
+    for slot, other in permutations(homes if group.joined else (), 2):
+        is_new = service_of(other) not in state.sharing.get(service_of(slot), ())
+        if is_new and homes[slot] != homes[other] and not sources(state.services[service_of(slot)]):
+            target = here.cluster.display_name(homes[other])
+            hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", state.name, slot, target)
+            raise CommandError(ErrorCode.REFUSED, f"cannot join {slot} and {other}: they are on different hosts", hint)
+
+
+def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
+    """Refuse a new mount of a volume that Gary 0.14 may have left in a store."""
+    locations = state.locations
+    added = {name for each in after.services.values() for name in after.locations.names_used(each)}
+    added.difference_update(*map(locations.names_used, state.services.values()))
+    for entry in state.group_entries.values():
+        homes = () if entry.record.is_ended or entry.has_no_others else all_copies(state)
+        had = {name for home in homes if home.slot in entry.slots for name in locations.names(home.sources)}
+        for name in sorted(added & had.difference(locations.names(entry.sources or ()))):
+            claim = locations.find(name, index_of(entry.slots[0]))
+            if claim is None or claim.node not in {each.record.home for each in state.groups}:
+                continue
+            host, slot = here.cluster.display_name(claim.node), entry.slots[0]
+            message = f"cannot mount {name} again: its data may still be in the replicated storage of {slot}"
+            hint = f"first deploy with 'replicate: false' while {slot} runs on {host}, which puts the data back"
+            raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:
+    needed, nodes, name_of = after.locations.needed_by(slot), volume_nodes(after, slot), here.cluster.display_name
+    if nodes <= volume_nodes(state, slot):
+        return
+    data = described(needed, name_of)
+    if (node := _anonymous_node(state, slot)) and node not in nodes:
+        nodes, data = nodes | {node}, f"{data}, anonymous volumes on {name_of(node)}"
+    if len(nodes) < 2:
+        return
+    names = {claim.name for claim in needed}
+    users = ((each, claim) for each in state.current_replicas for claim in state.locations.needed_by(each))
+    movable = ((each, c.node) for each, c in users if c.name in names and c.node in nodes and state.has_data(each))
+    hint = "first deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
+    if found := next(movable, None):
+        target = name_of(min(nodes - {found[1]}))
+        hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", after.name, found[0], target)
+    raise CommandError(ErrorCode.REFUSED, f"cannot deploy {slot}: its data is on several hosts ({data})", hint)
+
+
+def _anonymous_node(state: State, slot: Slot) -> NodeId:
+    """Return the node with the slot's anonymous volumes, if any, even while it is stopped or scaled down."""
+    if promises := state.active_promises.get(slot):
+        return promises[0].node if promises[0].has_anonymous_data else ""
+    has_no_others = state.has_data(slot) and not sources(state.services[service_of(slot)])
+    has_volumes = has_no_others or slot in state.adopted or slot in stopped_slots(state)
+    return next(iter(where(state, slot)), "") if has_volumes else ""

@@ -1,0 +1,120 @@
+"""The messages in which a deploy asks the hosts about data, and in which they answer.
+
+A request has only salted hashes, so a host learns no name that it does not have itself (rule 2). In an answer, ``item``
+is a position in the request's list, and an ``owner`` is the salted hash of a deployment's ID.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from gary.core.commands.volumes.mounts.project_search import reader_of
+from gary.core.io.project_requests import DataUsage
+from gary.core.replication.failover.records import decode_record
+from gary.spec import SpecError, limits
+from gary.spec.readers import list_of, text
+
+
+@dataclass(frozen=True, slots=True)
+class Sought:
+    """A volume, or a path with its ``trail``. ``word`` is the hash of its name.
+
+    ``aliases``: the hashes of ``ID/NAME``, where a deployment with that ID would know the data by that name.
+    """
+
+    word: str
+    trail: tuple[str, ...]
+    aliases: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Ordinary:
+    """A volume or path that is not empty. The owner ``used_by`` was the last to use it, until ``used_until_s``."""
+
+    item: int
+    usage: DataUsage
+    used_until_s: float
+    used_by: str
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A record that ``node`` has the newest data for a replica index. Only a deployed owner says ``is_replicated``."""
+
+    item: int
+    owner: str
+    index: str
+    node: str
+    since: int = 0
+    turn: int = 0
+    is_deployed: bool = False
+    is_replicated: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """A host's part in a replicated group of a removed application. ``record`` is encoded.
+
+    A host leaves ``application`` empty if it is the one that is being deployed.
+    """
+
+    item: int
+    owner: str
+    index: str
+    application: str
+    group: str
+    record: list[object]
+    has_data: bool
+    is_importing: bool
+    usage: DataUsage
+
+
+@dataclass(frozen=True, slots=True)
+class Anonymous:
+    """The anonymous volumes that the removed application had instead of the sought one."""
+
+    item: int
+    usage: DataUsage
+
+
+@dataclass(frozen=True, slots=True)
+class Similar:
+    """Data that a removed application, if its name is known, had in the same service and under the same key.
+
+    If ``word`` is that of a sought path, the data is inside or around that path instead.
+    """
+
+    word: str
+    application: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    ordinary: tuple[Ordinary, ...] = ()
+    claims: tuple[Claim, ...] = ()
+    stored: tuple[Stored, ...] = ()
+    anonymous: tuple[Anonymous, ...] = ()
+    similar: tuple[Similar, ...] = ()
+
+
+def _record(value: object, path: str) -> object:
+    try:
+        decode_record(value)
+    except ValueError as error:
+        raise SpecError(path, str(error)) from error
+    return value
+
+
+_WORDS: Final = list_of(text(limits.WORD_MAX))
+_USAGE: Final = reader_of(DataUsage)
+read_sought: Final = list_of(reader_of(Sought, trail=_WORDS, aliases=_WORDS))
+read_report: Final = reader_of(
+    Report,
+    ordinary=list_of(reader_of(Ordinary, usage=_USAGE)),
+    claims=list_of(reader_of(Claim)),
+    stored=list_of(reader_of(Stored, record=_record, usage=_USAGE)),
+    anonymous=list_of(reader_of(Anonymous, usage=_USAGE)),
+    similar=list_of(reader_of(Similar)),
+)

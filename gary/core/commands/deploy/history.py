@@ -1,0 +1,95 @@
+"""Handles ``gary history`` and ``gary rollback``."""
+
+from __future__ import annotations
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy import restored_specs
+from gary.core.commands.deploy.deployments import change
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import check_is_application
+from gary.core.commands.replies import status_json
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations import history
+from gary.core.deployments.updates.manual_rollback import default_target, old_secrets, rolled_back
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Generation
+from gary.spec import SpecError, encode
+from gary.text.shell_commands import shell_command
+
+
+async def generations(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with the latest generations, newest first."""
+    check_is_application(deployment)
+    state = deployment.state
+    every, targets = history.generations(state), history.rollback_targets(state)
+    rows = [
+        {
+            "generation": state.number(generation),
+            "stamp": status_json.stamp(generation),
+            "current": not index,
+            "outcome": history.past_outcome(state, generation).value
+            if index
+            else history.current_outcome(state, deployment.view()).value,
+            "can_roll_back": generation in targets,
+            **_origin(here, state, generation, next(iter(every[index + 1 :]), None)),
+        }
+        for index, generation in enumerate(every[: history.HISTORY_MAX])
+    ]
+    return {"name": state.name, "generations": rows}
+
+
+def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> Json:
+    """Return when, why and how ``generation`` came about. Older versions of Gary have left only its spec."""
+    if (record := state.history.get(generation)) is not None:
+        cause, changes = record.cause, record.changes
+        origin = {"at": cause.at_s, "action": cause.action, "host": cause.host, "operator": cause.operator or None}
+    else:
+        is_known = generation in state.specs and (before is None or before in state.specs)
+        old = None if before is None else state.specs.get(before)
+        changes = history.summary(old, state.specs[generation]) if is_known else ()
+        host = here.cluster.display_name(generation.author)
+        origin = {"at": min(generation.wall_s, 2**37), "action": None, "host": host, "operator": None}
+    return {**origin, "changes": [dict(zip(("service", "action", "detail"), row, strict=True)) for row in changes]}
+
+
+async def rollback(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Deploy an earlier generation again. With ``expected``, the current generation must have that stamp."""
+    check_is_application(deployment)
+    state = deployment.state
+    assert state.spec is not None
+    assert state.effective is not None
+    stamp, listing = status_json.stamp(state.effective), shell_command("gary history {}", state.name)
+    if command["expected"] not in (None, stamp):
+        message = f"cannot roll back {state.name}: it has just been changed"
+        raise CommandError(ErrorCode.CONFLICT, message, f"nothing was rolled back; see '{listing}'")
+    try:
+        target = _target(state, command["generation"], f"'{listing}' lists the generations")
+        spec = restored_specs.with_unfinished_restore(state, rolled_back(state, target))
+        encode(spec)
+    except SpecError as error:
+        message = f"cannot roll back {state.name}: {error}"
+        raise CommandError(ErrorCode.CONFLICT, message, "deploy the earlier Compose file instead") from error
+    plan = {
+        "to_generation": state.number(target),
+        "from_stamp": stamp,
+        "old_secrets": old_secrets(state.spec, spec),
+    }
+    return await change(here, deployment, spec, command, plan)
+
+
+def _target(state: State, number: int | None, hint: str) -> Generation:
+    if number is None:
+        target = default_target(state)
+        if target is None:
+            message = f"cannot roll back {state.name}: it has no earlier version that is kept and did not fail"
+            raise CommandError(ErrorCode.NOT_FOUND, message, hint)
+        return target
+    assert state.effective is not None
+    if not 1 <= number <= state.number(state.effective):
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such generation of {state.name}: {number!r:.20}", hint)
+    kept = {state.number(generation): generation for generation in (*history.rollback_targets(state), state.effective)}
+    if number not in kept:
+        message = f"cannot roll back {state.name}: the images and files of generation {number} are no longer kept"
+        raise CommandError(ErrorCode.NOT_FOUND, message, f"deploy its Compose file again; {hint}")
+    return kept[number]

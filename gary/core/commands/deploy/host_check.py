@@ -1,0 +1,59 @@
+"""Warns at the end of ``gary deploy`` about hosts that lack what replication needs, such as loop devices."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.peers import ask_each
+from gary.core.deployments.scheduling.placement import is_suitable
+from gary.core.io.data_requests import CheckReplicationHost
+from gary.model.errors import CommandError
+from gary.model.identity import DeploymentId, NodeId
+from gary.protocol import operations as ops
+from gary.spec import Spec
+from gary.spec.replication_faults import replicated_groups
+from gary.text.printable import printable
+
+ASKED_MAX: Final = 64
+WAIT_S: Final = 3.0
+"""For its first check, a host formats and mounts a disk image."""
+_PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
+
+
+async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[str]:
+    """Return a warning for each problem of a host that may get the data of ``spec``, and replies in time."""
+    hosts: dict[str, list[str]] = {}
+    replies = await ask_each(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {}, WAIT_S)
+    for node in sorted(replies, key=here.cluster.display_name):
+        for problem in _problems(replies[node]):
+            hosts.setdefault(problem, []).append(here.cluster.display_name(node))
+    return [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
+
+
+async def answer_check(here: CommandedNode, command: Command) -> Json:
+    """Tell a node why this host cannot keep replicated data."""
+    return {"problems": list(await here.tasks.io(CheckReplicationHost()))}
+
+
+def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeId]:
+    """Return the live nodes that could run a replicated group of ``spec``. The deployment's members come first."""
+    cluster, groups = here.cluster, replicated_groups(spec)
+    members = cluster.responsible(id)
+
+    def could_run(node: NodeId) -> bool:
+        room = cluster.room(node)
+        if room is None or not (room.accepting or node in members):
+            return False
+        return any(all(is_suitable(service, room, is_running_there=False) for service in group) for group in groups)
+
+    nodes = sorted(cluster.alive, key=lambda node: (node not in members, node)) if groups else ()
+    return list(filter(could_run, nodes))[:ASKED_MAX]
+
+
+def _problems(reply: Json | CommandError) -> list[str]:
+    problems = None if isinstance(reply, CommandError) else reply.get("problems")
+    valid = problems[:_PROBLEMS_MAX] if isinstance(problems, list | tuple) else ()
+    return [printable(problem[:_PROBLEM_LENGTH_MAX]) for problem in valid if isinstance(problem, str)]

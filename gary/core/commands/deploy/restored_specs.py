@@ -1,0 +1,73 @@
+"""The rules for ``Spec.restore`` in a deploy: only ``gary restore`` sets it, and it stays until it is finished."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.core.commands.command import Command
+from gary.core.deployments.backups.restores import restore_of, unfinished
+from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import assignment_of
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.home_records import release
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId, Slot
+from gary.spec import Spec, has_home
+from gary.spec.replication_faults import replication_faults, with_groups
+from gary.spec.repositories import Backend, backend_of, repository
+
+
+def check_backup_secret(spec: Spec, command: Command) -> None:
+    """Raise ``CommandError`` unless the secret of the spec's backup settings has what their repository needs."""
+    if spec.backup is None:
+        return
+    secret = spec.backup.secret
+    if secret.payload is None and secret.external and command.has_flag("dry_run"):
+        return  # A dry run does not fetch external secrets.
+    try:
+        repository(spec.backup.repository, b"" if secret.payload is None else secret.payload.data or b"")
+    except ValueError as error:
+        raise CommandError(ErrorCode.BAD_REQUEST, str(error), f"correct the secret {secret.name}") from error
+
+
+def with_unfinished_restore(state: State, spec: Spec) -> Spec:
+    """Return ``spec`` with the deployment's restore if that is unfinished, and otherwise without one."""
+    if not (pending := unfinished(state)):
+        return spec if spec.restore is None else replace(spec, restore=None)
+    assert state.spec is not None
+    assert state.spec.backup is not None
+    if spec.backup is None or spec.backup.repository != state.spec.backup.repository:
+        message = f"cannot change the backup repository: the restore of {next(iter(pending))} is not finished"
+        hint = f"deploy with the repository {state.spec.backup.repository}, or give up the restore with 'gary remove'"
+        raise CommandError(ErrorCode.CONFLICT, message, hint)
+    return replace(spec, restore=restore_of(state))
+
+
+def with_present_groups(state: State, spec: Spec) -> Spec:
+    """Return the ``spec`` of a backup with the groups that the application has now, if its settings allow them."""
+    present = with_groups(spec, {name: each.group for name, each in state.services.items() if each.replicate})
+    return spec if any(replication_faults(present)) else present
+
+
+def lost_slots(state: State, view: ClusterView, spec: Spec) -> list[Slot]:
+    """Return the slots that ``spec`` restores, and that wait for a host that is down."""
+    restored = sorted({slot for part in (spec.restore.parts if spec.restore else ()) for slot in part.slots})
+    return [slot for slot in restored if state.spec is not None and assignment_of(state, view, slot).held]
+
+
+def release_lost_slots(draft: Draft, state: State, view: ClusterView, spec: Spec, here: NodeId) -> None:
+    """Let the ``lost_slots`` start elsewhere, because the restore brings their data."""
+    for slot in lost_slots(state, view, spec):
+        release(state, draft, slot, directory_homes(spec, here).get(slot, ""))
+
+
+def directory_homes(spec: Spec, here: NodeId) -> dict[Slot, NodeId]:
+    """Return the slots that must start ``here``, next to a directory repository, if they have no home."""
+    slots = {slot for part in (spec.restore.parts if spec.restore else ()) for slot in part.slots}
+    first = (f"{service.name}/1" for service in spec.services if has_home(service) and not service.constraints)
+    return {slot: here for slot in first if slot in slots and _is_in_directory(spec)}
+
+
+def _is_in_directory(spec: Spec) -> bool:
+    return spec.backup is not None and backend_of(spec.backup.repository) is Backend.DIRECTORY

@@ -1,0 +1,1 @@
+"""What commands report about private networks."""

@@ -1,0 +1,1 @@
+"""The commands that add, list, drain, upgrade and remove nodes."""

@@ -1,0 +1,451 @@
+"""Decides whether a writable relative bind mount starts from uploaded files or from data already on a host. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from gary.core.commands.node_names import listed
+from gary.core.commands.volumes.mounts.carry_over import (
+    already_uploaded_mounts,
+    is_revised,
+    likeliest_source,
+    with_mounts,
+    with_sources,
+    writable_relative_mounts,
+)
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
+from gary.core.deployments.volumes.data_mounts import is_replicated_path
+from gary.core.deployments.volumes.data_places import all_copies, assigned_node, stored_data
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
+from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.host.resources import AvailableResources
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
+from gary.model.identity import Generation, NodeId, Slot, service_of
+from gary.spec import Mount, MountType, Service, Spec
+from gary.spec.files import shown_path
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents
+
+VERSIONS_MAX = 16
+"""How many earlier versions of a mounted file are remembered.
+
+A host whose copy is older than all of them treats it as modified by the service.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Hosts:
+    """The cluster's hosts, as needed to plan the bind mounts of a deploy.
+
+    - ``rooms``: the free capacity of each live host.
+    - ``away``: the unreachable hosts.
+    - ``client_node``: the host on which the user ran the command, if known.
+    - ``have_homes``: some hosts have data of an earlier deployment with this name, and will report its slots.
+    - ``other_rooms``: the last known capacity, if any, of hosts that are unreachable or have not advertised yet.
+    - ``allows_new_data``: the user lets services start without data that other hosts have.
+    """
+
+    rooms: Mapping[NodeId, AvailableResources]
+    name: Callable[[NodeId], str]
+    away: Sequence[NodeId] = ()
+    client_node: NodeId = ""
+    have_homes: bool = False
+    other_rooms: Mapping[NodeId, AvailableResources | None] = field(default_factory=dict)
+    allows_new_data: bool = False
+
+    def named(self, nodes: Sequence[NodeId]) -> str:
+        return listed(sorted(map(self.name, nodes)))
+
+    def check_may_start_without(self, application: str, cause: str, fix: str) -> None:
+        """Raise ``CommandError`` unless new data is allowed. ``fix`` says how to use the data that ``cause`` names."""
+        if not self.allows_new_data:
+            hint = f"to use that data, {fix}; to start without it, add --new-data, which deletes nothing"
+            raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {application}: {cause}", hint)
+
+
+@dataclass(slots=True)
+class StoreExport:
+    """A removed application's group. ``kept``: see ``ExportData``. ``is_passed_over``: some of its data is not used."""
+
+    application: str
+    is_needed: bool = False
+    is_passed_over: bool = False
+    kept: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class MountPlan:
+    """The plan for the bind mounts of a deploy, with notes and warnings for the user.
+
+    - ``adopted``: the slots that get anonymous volumes in a take-over.
+    - ``homes``: the slots that must start on a host that already has their paths.
+    - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
+    - ``needless``: the writable mounts that the client can skip uploading.
+    - ``waiting``: the services that cannot fail over as their file asks.
+    - ``read_volumes``: the only host that has each of these volumes, which the services only read.
+    - ``locations``: the data that was chosen over the records of earlier deploys.
+    - ``exports``: the replicated groups that may have to be exported first, by ID.
+    - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
+    - ``details``: the size and age of each volume or path on each node, for messages.
+    - ``earlier_clock``: the highest clock in the records that hosts have kept from a removed deployment of this name.
+    """
+
+    homes: dict[Slot, NodeId] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    adopted: list[Slot] = field(default_factory=list)
+    host_paths: list[str] = field(default_factory=list)
+    needless: list[str] = field(default_factory=list)
+    waiting: set[str] = field(default_factory=set)
+    read_volumes: dict[str, NodeId] = field(default_factory=dict)
+    locations: list[Location] = field(default_factory=list)
+    exports: dict[str, StoreExport] = field(default_factory=dict)
+    ends_groups: bool = False
+    earlier_clock: int = 0
+    details: dict[tuple[str, NodeId], str] = field(default_factory=dict)
+
+
+def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
+    """Return the writable relative bind mounts to look up on the hosts: new ones, and files that the user changed."""
+    known = writable_relative_mounts(old)
+    return [
+        mount
+        for path, mount in writable_relative_mounts(spec).items()
+        if path not in known or is_revised(known[path], mount)
+    ]
+
+
+def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> Spec:
+    """Choose the initial contents of each writable relative bind mount, add to ``plan``, and return the spec to deploy.
+
+    Raises ``CommandError`` if a service might start without data that exists.
+    """
+    known = writable_relative_mounts(state.spec)
+    plan.needless = sorted({*plan.needless, *already_uploaded_mounts(state, spec)})
+    fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in known}
+    former = {
+        path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
+    }
+    spec = with_sources(spec, former)
+    chosen = writable_relative_mounts(spec)
+    for path in sorted(chosen.keys() & known.keys()):
+        chosen[path] = _choose_version(state, known[path], chosen[path], found, hosts, plan)
+    chosen |= {path: _with_original(chosen[path], found, hosts) for path in fresh}
+
+    def with_seed(service: Service, mount: Mount) -> Mount:
+        seed = chosen.get(mount.beside)
+        if seed is not None and has_initial_contents(service, mount):
+            return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
+        return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
+
+    spec = with_mounts(spec, with_seed)
+    if fresh:
+        coming = replace(state, specs={Generation("", 0, "0"): spec})
+        _check_all_hosts_replied(spec, fresh, found, hosts)
+        if not hosts.have_homes:
+            given, plan.homes = plan.homes, _choose_home_nodes(coming, fresh, found, hosts, plan.homes)
+            for path in sorted(fresh.keys() - found.former.keys() - set(plan.needless)):
+                _check_one_choice(coming, chosen[path], found, hosts, plan, plan.homes.keys() - given.keys())
+        for path in sorted(fresh):
+            _report_new_mount(coming, chosen[path], found, hosts, plan)
+        if hosts.away:
+            paths = listed([shown_path(path) for path in sorted(fresh)])
+            plan.warnings.append(
+                f"cannot check for existing data at {paths} on {hosts.named(hosts.away)} (unreachable)"
+            )
+    return spec
+
+
+def report_host_paths(state: State, given: Spec, spec: Spec, plan: MountPlan) -> None:
+    """Add notes to ``plan`` about bind mounts that stay plain host paths, and warnings about ones that become uploads.
+
+    ``given`` is the spec that the user sent, and ``spec`` is the one that will be deployed.
+    """
+    going = _relative_mounts(spec)
+    if staying := sorted({path for _, path in _relative_mounts(given) - going}):
+        paths = listed([shown_path(path) for path in staying])
+        plan.notes.append(f"each host keeps using its own {paths} until the service is changed in some other way")
+    plan.host_paths = sorted(set(staying) - {path for _, path in going})
+    read = {
+        (name, mount.target): mount.source
+        for name, service in state.services.items()
+        for mount in service.mounts
+        if mount.type is MountType.BIND and mount.read_only and mount.payload is None
+    }
+    plan.warnings += [
+        f"{service.name} now reads your uploaded {shown_path(mount.beside)} instead of the files on its host; to keep "
+        f"using the host's files, mount {source}"
+        for service in spec.services
+        for mount in service.mounts
+        if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
+    ]
+
+
+def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
+    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
+
+
+def _choose_version(
+    state: State, before: Mount, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan
+) -> Mount:
+    """Choose between the previously uploaded version of a bind mount and the user's current one, and note why."""
+    path = shown_path(mount.beside)
+    if not is_revised(before, mount):
+        is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
+        hint = "; your changes are not uploaded, because the mount is not ':ro'" if is_changed else ""
+        place = "in replicated storage" if is_replicated_path(state, mount.source) else f"at {mount.source}"
+        plan.notes.append(f"{path} keeps the service's current contents {place}{hint}")
+        return before
+    versions = tuple(version for version in (*before.replaces, before.imprint) if version.startswith(FILE))
+    if is_replicated_path(state, mount.source):  # What a host has at that path is not the service's file.
+        proviso = "it is used only if the service has not modified its replicated copy"
+        plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}); {proviso}")
+        return replace(mount, replaces=versions[-VERSIONS_MAX:])
+    users = _nodes_writing(state, mount, {})
+    imprints = found.imprints.get(mount.beside, {})
+    writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]
+    originals = [
+        node for node in users if ORIGINAL_AT + node in before.replaces and imprints.get(node) != mount.imprint
+    ]
+    if writers := sorted({*writers, *originals}):
+        plan.warnings.append(
+            f"{path} was changed both locally and on {hosts.named(writers)}, so the service's version is kept; to use "
+            f"yours, copy it to {mount.source} there and deploy again"
+        )
+        if originals or len(writers) == len(users):
+            return before
+    unseen = [node for node in users if node not in imprints]
+    proviso = f"; on {hosts.named(unseen)} it is used only if the service has not modified its copy" if unseen else ""
+    plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}){proviso}")
+    # On such a host, the file may be the user's only copy, or the service may have written it.
+    if having := [node for node in users if imprints.get(node) == mount.imprint]:
+        versions = (*(() if having == users else versions), IN_PLACE + mount.imprint)
+    return _with_original(replace(mount, replaces=versions[-VERSIONS_MAX:]), found, hosts)
+
+
+def _with_original(mount: Mount, found: PathSearchResult, hosts: Hosts) -> Mount:
+    """Mark a mounted file as the original if the service uses the user's own copy, on the host of the deploy.
+
+    A deploy from another checkout then does not overwrite it.
+    """
+    if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.client_node) == mount.imprint:
+        return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.client_node))
+    return mount
+
+
+def _writes(service: Service, path: str) -> bool:
+    return any(mount.beside == path and has_initial_contents(service, mount) for mount in service.mounts)
+
+
+def _nodes_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[NodeId]:
+    """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns."""
+    names = {name for name, service in state.services.items() if _writes(service, mount.beside)}
+    nodes: set[NodeId] = set()
+    for slot in {*state.current_replicas, *state.active_promises, *stored_data(state)}:
+        if service_of(slot) in names:
+            nodes.update(
+                homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *slots_on_same_host(state, slot))
+            )
+            nodes.update(promise.node for promise in state.active_promises.get(slot, ()))
+    return sorted(nodes - {""})
+
+
+def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts) -> None:
+    for node in sorted(found.silent.keys() & hosts.rooms.keys()):
+        possible = [
+            service for service in spec.services if is_suitable(service, hosts.rooms[node], is_running_there=False)
+        ]
+        if paths := [
+            shown_path(path) for path in sorted(fresh) if any(_writes(candidate, path) for candidate in possible)
+        ]:
+            message = f"cannot check whether {hosts.name(node)} already has {listed(paths)}: {found.silent[node]}"
+            hint = "nothing was deployed; try again, or exclude that host with a placement constraint"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
+
+
+def _has_other_data(mount: Mount, imprint: str) -> bool:
+    """Whether a host's content hash ``imprint`` shows data that is not empty and may differ from the upload."""
+    return imprint == UNKNOWN or imprint not in ("", EMPTY, mount.imprint)
+
+
+def _data_rank(mounts: Sequence[Mount], found: PathSearchResult, node: NodeId) -> tuple[int, ...]:
+    """Rank ``node`` by the data that it already has at the paths of ``mounts``.
+
+    The tuple counts directories with differing data, all paths with differing data, all non-empty paths, and matching
+    empty directories.
+    """
+    there = [(mount, found.imprints.get(mount.beside, {}).get(node, "")) for mount in mounts]
+    return (
+        sum(_has_other_data(mount, imprint) and not imprint.startswith(FILE) for mount, imprint in there),
+        sum(_has_other_data(mount, imprint) for mount, imprint in there),
+        sum(imprint not in ("", EMPTY) for _, imprint in there),
+        sum(imprint == EMPTY and mount.imprint in ("", EMPTY) for mount, imprint in there),
+    )
+
+
+def _choose_home_nodes(
+    state: State, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts, chosen: Mapping[Slot, NodeId]
+) -> dict[Slot, NodeId]:
+    """Assign one unplaced replica of a service to each host that already has the service's bind mount paths.
+
+    Other replicas can run anywhere. A host with its own data is chosen even if it has no free capacity now: the replica
+    then waits rather than starting without the data.
+    """
+    homes, rooms = dict(chosen), dict(hosts.rooms)
+    for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
+        group = (first, *slots_on_same_host(state, first))
+        services = [state.services[service_of(slot)] for slot in group]
+        mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
+        if not mounts or any(
+            slot in chosen
+            or home_of(state, slot)
+            or assigned_node(state, slot) is not None
+            or slot in state.active_promises
+            for slot in group
+        ):
+            continue
+        claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}
+        taken = {node for mount in mounts for node in _nodes_writing(state, mount, homes)} if claims else set()
+        left = {node: _capacity_after(services, rooms[node]) for node in claims}
+        able = [
+            node
+            for node, (_, own, *_) in claims.items()
+            if node not in taken
+            and (left[node] or (own and all(is_suitable(s, rooms[node], is_running_there=True) for s in services)))
+        ]
+        if able:
+            home = max(able, key=lambda node: (claims[node], node != hosts.client_node))
+            rooms[home] = left[home] or rooms[home]
+            homes |= {slot: home for slot in group if state.has_data(slot)}
+    return homes
+
+
+def _capacity_after(services: Sequence[Service], room: AvailableResources) -> AvailableResources | None:
+    """Return the capacity left in ``room`` after one replica of each service, or None if they do not fit."""
+    for needed in map(requirement, services):
+        if refusal(needed, room):
+            return None
+        room = after(room, needed)
+    return room
+
+
+def _check_one_choice(
+    state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan, ranked: Iterable[Slot]
+) -> None:
+    """Raise ``CommandError`` if a host has a directory that may be the service's data, and gets no replica.
+
+    That is allowed if the service gets another host's directory, and the file or its other data has chosen that host.
+    ``ranked``: the slots whose home only ``_data_rank`` has chosen.
+    """
+    assert state.spec is not None
+    if mount.payload is None and mount.imprint.startswith(TREE):
+        return  # The client only asks what it must pack. Hosts compare nothing until they know the archive's size.
+    names = {service_of(slot) for slot in state.current_replicas if state.has_data(slot)}
+    services = [state.services[name] for name in sorted(names) if _writes(state.services[name], mount.beside)]
+    imprints = found.imprints.get(mount.beside, {})
+    having = {node for node, imprint in imprints.items() if imprint not in ("", EMPTY) and not imprint.startswith(FILE)}
+    other = {node for node in having if _has_other_data(mount, imprints[node])}
+    if not (services and other) or any(each.name == mount.source for each in plan.locations):
+        return
+    path, users = shown_path(mount.beside), set(_nodes_writing(state, mount, plan.homes))
+    if having.isdisjoint(users):
+        cause = f"{mount.source} has files on {hosts.named(sorted(other))}, but {services[0].name} would run elsewhere"
+        hosts.check_may_start_without(state.spec.name, cause, "let it run there, or copy the files to its host")
+        return
+    # On the host of the deploy, Compose would have used the user's own directory.
+    unused = (other | having & {hosts.client_node}) - users
+    rooms = (room for node, room in hosts.rooms.items() if node in unused)
+    rivals = [room.node for room in rooms if all(is_suitable(s, room, is_running_there=True) for s in services)]
+    if rivals and not {service.name for service in services}.isdisjoint(map(service_of, ranked)):
+        cause = f"{hosts.named([*rivals, *having & users])} have files at {path}, which may differ"
+        hint = (
+            f"choose one with the constraint 'node.hostname == HOST' in deploy.placement of {services[0].name}, which "
+            "you can remove after that deploy; if it only reads there, add ':ro'; if all hosts share the files, list "
+            "the path in x-gary.same_everywhere"
+        )
+        raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {state.spec.name}: {cause}", hint)
+
+
+def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
+    path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
+    own = [node for node, imprint in imprints.items() if _has_other_data(mount, imprint)]
+    if any(each.name == mount.source for each in plan.locations):
+        return  # The choice has its own note.
+    if mount.beside in found.former:
+        proviso = "" if set(imprints.values()) - {EMPTY} else ", unless that was deleted"
+        plan.notes.append(
+            f"{path} reuses the data that an earlier deployment with this name left at {mount.source}{proviso}"
+        )
+        if mount.imprint.startswith(FILE) and own:
+            plan.warnings.append(
+                f"{path} on {hosts.named(own)} differs from your copy and is kept; copy yours to the host, or add ':ro'"
+            )
+        return
+    users = _nodes_writing(state, mount, plan.homes)
+    having = [node for node in users if node in imprints]
+    if mount.imprint == UNKNOWN and (lacking := _services_at_risk(state, mount, own, hosts, plan.homes)):
+        message = (
+            f"cannot upload {path}: it is too large or unreadable, and {listed(lacking)} may run on a host that lacks "
+            "it"
+        )
+        hint = (
+            "if the path is larger than GARY_FILES_MAX (default: 1g), raise that limit; otherwise deploy as a user "
+            f"who can read all of it; or copy it to {mount.source} on each host that may run the service"
+        )
+        raise CommandError(ErrorCode.REFUSED, message, hint)
+    if having:
+        otherwise = f"; other hosts start with your copy ({_size(mount)})" if mount.payload else ""
+        plan.notes.append(f"{path} already exists on {hosts.named(having)} and will be used as is{otherwise}")
+    elif mount.payload:
+        plan.notes.append(f"{path} will be uploaded once ({_size(mount)}), to {mount.source} on the service's host")
+    elif mount.imprint != UNKNOWN:
+        plan.notes.append(f"{path} starts as an empty directory, at {mount.source} on the service's host")
+    writing = {home.node for home in all_copies(state) if mount.source in home.sources}
+    winners = [node for node in own if node in users and node not in writing]
+    if winners and mount.imprint.startswith((FILE, TREE)):
+        differs = "may differ" if any(imprints[node] == UNKNOWN for node in winners) else "differs"
+        plan.warnings.append(
+            f"{path} on {hosts.named(winners)} {differs} from your copy, and the service will use the host's; if that "
+            f"is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
+        )
+    if passed_over := [node for node in own if node not in users]:
+        has = "may have" if any(imprints[node] == UNKNOWN for node in passed_over) else "has"
+        plan.warnings.append(
+            f"{path} {has} different contents on {hosts.named(passed_over)}, but no replica is placed there; to use "
+            "those contents, add a constraint or run 'gary release SLOT --to HOST'"
+        )
+
+
+def _services_at_risk(
+    state: State, mount: Mount, having: Sequence[NodeId], hosts: Hosts, homes: Mapping[Slot, NodeId]
+) -> list[str]:
+    """Return the services that write to ``mount`` and could be placed on a host that does not have its path.
+
+    A service is safe if its home nodes or constraints restrict it to the hosts in ``having``.
+    """
+
+    def is_running_there(service: Service) -> bool:
+        slots = [slot for slot in state.current_replicas if service_of(slot) == service.name]
+        if slots and all((homes.get(slot) or home_of(state, slot)) in having for slot in slots):
+            return True
+        others = (room for node, room in hosts.rooms.items() if node not in having)
+        return bool(having) and not any(is_suitable(service, room, is_running_there=True) for room in others)
+
+    return [
+        name
+        for name, service in state.services.items()
+        if _writes(service, mount.beside) and not is_running_there(service)
+    ]
+
+
+def _size(mount: Mount) -> str:
+    return shown_size(0 if mount.payload is None else mount.payload.size_bytes)
+
+
+def shown_size(size_bytes: int) -> str:
+    if size_bytes >= 1024**3:
+        return f"{size_bytes / 1024**3:.1f} GiB"
+    return f"{size_bytes / 1024**2:.1f} MiB" if size_bytes >= 1024**2 else f"{-(-size_bytes // 1024)} KiB"

@@ -1,0 +1,236 @@
+"""Queries hosts for existing data at the paths of an application's bind mounts.
+
+A host keeps the hashes of its files to itself, because a hash lets its reader try guesses of the contents without
+limit. It only says whether a path has contents that the asking node already knows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, compress, repeat
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.member_engines import rejecting_invalid_arguments
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import ask_each
+from gary.core.commands.preconditions import is_peer
+from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
+from gary.core.deployments.documents.state import Home
+from gary.core.host.host_policy import normalised
+from gary.core.volumes.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, NodeId, service_of
+from gary.protocol import operations as ops
+from gary.spec import Mount, Spec, SpecError, limits
+from gary.spec.host_data import FILE, TREE, relative_path_suffix
+from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
+
+ANSWER_WAIT_S = 10.0
+SALT_SIZE_BYTES = 16
+COMPARISONS_MAX = 200
+COMPARISON_INTERVAL_S = 60.0
+"""Another node may have ``COMPARISONS_MAX`` contents compared at once, and after that one in each interval."""
+SAME = "same"
+"""In a reply: the path has the contents that the request expected."""
+OTHER = "other"
+"""In a reply, after ``FILE`` or ``TREE``: the path has contents that the asking node does not know."""
+
+_STRINGS = list_of(text(limits.WORD_MAX))
+_FLAGS = list_of(flag)
+_SOUGHT_KEYS = {"trail": _STRINGS, "size_bytes_max": integer(0, limits.BYTES_MAX)}
+_SOUGHT = list_of(instance_of(HashedPath, Record(_SOUGHT_KEYS, required=tuple(_SOUGHT_KEYS))))
+
+
+@dataclass(slots=True)
+class PathSearchResult:
+    """The result of searching the hosts for bind mount paths.
+
+    Relative mounts are keyed by ``Mount.beside`` and absolute ones by their source.
+
+    - ``imprints``: the content hash on each host that has the path. For contents that this node does not know, it
+      ends in ``OTHER``.
+    - ``former``: the host paths that a removed deployment with the same name used for the mount.
+    - ``silent``: the error for each node that did not report.
+    - ``lacking``: the hosts that certainly do not have the path.
+    - ``used``: the paths in which that removed deployment had data.
+    - ``shared``: the results of ``SearchShared`` on all hosts, if the search ``asks_shared``.
+    """
+
+    imprints: dict[str, dict[NodeId, str]] = field(default_factory=dict)
+    former: dict[str, set[str]] = field(default_factory=dict)
+    silent: dict[NodeId, str] = field(default_factory=dict)
+    lacking: dict[str, set[NodeId]] = field(default_factory=dict)
+    used: set[str] = field(default_factory=set)
+    shared: dict[str, set[str]] = field(default_factory=dict)
+
+
+async def search_paths(
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    mounts: Sequence[Mount],
+    others: Sequence[NodeId],
+    *,
+    asks_shared: bool,
+) -> PathSearchResult:
+    """Search this host and those of ``others`` for the source paths of ``mounts``."""
+    salt, paths = here.random_hex(SALT_SIZE_BYTES), [mount.beside or mount.source for mount in mounts]
+    tails = {
+        salted_hash(salt, service.name + relative_path_suffix(mount)): mount
+        for service in spec.services
+        for mount in service.mounts
+        if mount.beside in paths
+    }
+    sought = [
+        {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
+        for searched in mounts
+    ]
+    arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
+    arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
+    found = PathSearchResult()
+    for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
+        if isinstance(reply, CommandError):
+            found.silent[node] = reply.message
+            continue
+        try:
+            _add_reply(found, node, reply, mounts, tails.values())
+        except SpecError as error:
+            found.silent[node] = f"invalid reply: {error}"
+    return found
+
+
+def _add_reply(
+    found: PathSearchResult, node: NodeId, reply: Json, searched: Sequence[Mount], mounts: Iterable[Mount]
+) -> None:
+    """Add the reply of one node to ``found``. Raises ``SpecError``."""
+    imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
+    lacking, used = _FLAGS(reply.get("lacking"), "lacking"), _FLAGS(reply.get("used"), "used")
+    shared = _STRINGS(reply.get("shared"), "shared")
+    paths = [mount.beside or mount.source for mount in searched]
+    for path, mount, imprint in zip(paths, searched, imprints, strict=False):
+        if imprint:
+            found.imprints.setdefault(path, {})[node] = mount.imprint if imprint == SAME else imprint
+    for path in compress(paths, lacking):
+        found.lacking.setdefault(path, set()).add(node)
+    for path, sign in zip(paths, shared, strict=False):
+        found.shared.setdefault(path, set()).add(sign)
+    found.used.update(compress(paths, used))
+    for mount, source in zip(mounts, former, strict=False):
+        if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
+            found.former.setdefault(mount.beside, set()).add(source)
+
+
+def _read_bytes_max(mount: Mount) -> int:
+    """Return the most bytes that a host should read to hash its copy of the mount.
+
+    A single file gets the full limit, because it is also compared with its earlier versions. A directory's size is
+    rounded up, so that hosts do not learn the exact size.
+    """
+    if mount.imprint.startswith(FILE):
+        return limits.BYTES_MAX
+    return 0 if mount.payload is None else _rounded_up(mount.payload.size_bytes + 1)
+
+
+def _rounded_up(size_bytes: int) -> int:
+    """Round up to a power of two, or to ``BYTES_MAX``. Zero stays zero."""
+    return size_bytes and min(limits.BYTES_MAX, 1 << (size_bytes - 1).bit_length())
+
+
+def _is_hash(imprint: str) -> bool:
+    return imprint.startswith((FILE, TREE))
+
+
+class Searches:
+    """Answers the searches of other nodes, and limits how many guesses of contents each of them can test."""
+
+    def __init__(self) -> None:
+        self._busy_until: dict[NodeId, float] = {}
+        """When each node will have its full number of comparisons again."""
+
+    async def answer(self, here: CommandedNode, command: Command) -> Json:
+        """Handle a node's search for bind mount paths on this host.
+
+        Any node may search, because any node may deploy. The host's policy hides the paths that it would not mount.
+        """
+        given, policy = command.arguments, here.advertising.room().policy
+        with rejecting_invalid_arguments():
+            id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
+            asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
+            expected = _STRINGS(given.get("expected"), "expected")
+        # An exact limit would let the node measure the size of a file.
+        sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
+        homes = _homes_of_removed(here, id)
+        remembered = index_by_suffix(homes, salt)
+        with_data = {
+            step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
+        }
+        shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
+        imprints = await here.tasks.io(Search(salt, sought, policy))
+        asker, guesses = command.asker or here.node, chain(expected, repeat(""))
+        found = list(zip(sought, imprints, guesses, strict=False))
+        self._count_comparisons(here, asker, sum(_is_hash(imprint) for _, imprint, guess in found if guess))
+        versions = _deployed_versions(here, id, asker, salt)
+        return {
+            "imprints": [_told(imprint, salt, guess, versions.get(path.trail, ())) for path, imprint, guess in found],
+            "lacking": [not imprint for imprint in imprints],
+            "former": [remembered.get(tail, "") for tail in tails],
+            "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+            "shared": list(shared),
+        }
+
+    def _count_comparisons(self, here: CommandedNode, asker: NodeId, count: int) -> None:
+        """Raise ``CommandError`` if ``asker`` has none left. Matches count too, or the error would tell the result."""
+        if not count or asker == here.node:
+            return
+        now = here.clock.now
+        self._busy_until = {node: until for node, until in self._busy_until.items() if until > now}
+        until = self._busy_until.get(asker, now)
+        if (wait_s := until - now - (COMPARISONS_MAX - 1) * COMPARISON_INTERVAL_S) > 0:
+            here.counters["requests_refused"] += 1
+            message = f"{here.settings.name} has compared too many files for this node, and resumes in {wait_s:.0f} s"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "try again then")
+        self._busy_until[asker] = until + count * COMPARISON_INTERVAL_S
+
+
+def _told(imprint: str, salt: str, expected: str, known: Collection[str]) -> str:
+    """Return what a reply says about a path with the content hash ``imprint``."""
+    if not _is_hash(imprint) or imprint in known:
+        return "" if imprint == HIDDEN else imprint
+    if salted_hash(salt, imprint) == expected:
+        return SAME
+    return (FILE if imprint.startswith(FILE) else TREE) + OTHER
+
+
+def _deployed_versions(
+    here: CommandedNode, id: DeploymentId, asker: NodeId, salt: str
+) -> dict[tuple[str, ...], tuple[str, ...]]:
+    """Return, by the trail of each mount, the content hashes that ``asker`` can read in the deployment's document."""
+    deployment = here.deployments.get(id)
+    if deployment is None or not is_peer(deployment, asker):
+        return {}
+    mounts = writable_relative_mounts(deployment.state.spec).values()
+    return {trail(salt, normalised(mount.source)): (*mount.replaces, mount.imprint) for mount in mounts}
+
+
+def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
+    """Return where a removed deployment had data on this host, or nothing if the deployment still exists.
+
+    This reveals nothing new: the requester would learn the same by deploying that name again.
+    """
+    is_deployed = any(node in here.cluster.alive for node in here.cluster.responsible(id))
+    return () if is_deployed else here.retained_data.of(id)
+
+
+def index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
+    """Index the host paths of ``homes`` by the salted hash of the service name plus each suffix of the path.
+
+    If two paths have the same suffix, the shorter path wins.
+    """
+    written = ((source, service_of(home.slot)) for home in homes for source in home.sources)
+    return {
+        salted_hash(salt, service + source[start:]): source
+        for source, service in sorted(written, key=lambda entry: -len(entry[0]))
+        for start in range(len(source) + 1)
+        if source.startswith("/") and source[start : start + 1] in ("/", "")
+    }

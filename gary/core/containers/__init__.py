@@ -1,0 +1,1 @@
+"""This host's containers and logs that outlast their deployments or replicas."""

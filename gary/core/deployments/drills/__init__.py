@@ -1,0 +1,1 @@
+"""What a deployment's document says about its drills."""

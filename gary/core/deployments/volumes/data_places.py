@@ -1,0 +1,120 @@
+"""Tell the rest of Gary where a deployment's data is. No IO.
+
+Home records, moves, locations, releases and the promises of stopped slots each say part of it, and outdate each other.
+Released nodes need all of them, so they stay in the document, but only this package reads and writes them. Other code
+asks this module, ``home_nodes`` or, about one volume, ``State.locations``. It writes through ``home_records``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from typing import Protocol
+
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.home_nodes import home_of, may_have_written
+from gary.core.deployments.volumes.volume_locations import Home
+from gary.model.identity import NodeId, Slot, service_of
+from gary.spec.caches import has_only_anonymous_data
+
+
+class StoredData(Protocol):
+    """The volumes and paths that ``slot`` has written on ``node``. ``host`` is the name that the node had then."""
+
+    @property
+    def slot(self) -> Slot: ...
+    @property
+    def node(self) -> NodeId: ...
+    @property
+    def host(self) -> str: ...
+    @property
+    def sources(self) -> tuple[str, ...]: ...
+
+
+def where(state: State, slot: Slot) -> tuple[NodeId, ...]:
+    """Return the nodes that have any kind of data of ``slot``, the one that the slot follows first.
+
+    That is its home node, then the nodes with volumes that it mounts, and then the node with its anonymous volumes.
+    """
+    running = (promise.node for promise in state.active_promises.get(slot, ()) if promise.has_anonymous_data)
+    nodes = (home_of(state, slot), *sorted(volume_nodes(state, slot)), state.stopped_on.get(slot, ""), *running)
+    return tuple(dict.fromkeys(filter(None, nodes)))
+
+
+def data_nodes(state: State, slots: Iterable[Slot]) -> dict[Slot, NodeId]:
+    """Return the node that each of ``slots`` follows because of its data, for those that have any."""
+    return {slot: nodes[0] for slot in slots if (nodes := where(state, slot))}
+
+
+def volume_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
+    """Return the nodes with the named volumes and paths that ``slot`` mounts. With several, it can start on none."""
+    return state.locations.nodes_of(slot) if has_any_data(state) else frozenset()
+
+
+def has_any_data(state: State) -> bool:
+    """Whether any named volume, path or replicated group of the deployment has been on a node."""
+    return bool(state.homes or state.located)
+
+
+def stored_data(state: State) -> Mapping[Slot, StoredData]:
+    """Return the valid data of each slot, even if the slot has been scaled down or no longer mounts it."""
+    return state.home_by_slot
+
+
+def data_on(state: State, node: NodeId) -> Mapping[Slot, StoredData]:
+    """Return each slot's data on ``node``, even if a copy from the other side of a partition takes precedence."""
+    return state.data_at(node)
+
+
+def data_names(state: State, slot: Slot, sources: Iterable[str]) -> list[str]:
+    """Return the ``sources`` of a slot's data as users see them, with the anonymous volumes that bind it."""
+    return [*sources, *(["anonymous volumes"] if slot in state.bound_by_adoption else [])]
+
+
+def newest_data(state: State) -> dict[NodeId, list[str]]:
+    """Return the volumes and paths whose newest data each node has, as users see them."""
+    running = ((p.slot, p.node) for own in state.active_promises.values() for p in own if p.has_anonymous_data)
+    places = {(claim.node, claim.name) for claim in state.locations.newest() if claim.node}
+    places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *state.stopped_on.items())}
+    found: dict[NodeId, list[str]] = {}
+    for node, name in sorted(places):
+        found.setdefault(node, []).append(name)
+    return found
+
+
+def all_copies(state: State) -> tuple[StoredData, ...]:
+    """Return all data that slots have ever written, including the copies that moves and releases have left behind."""
+    return state.homes
+
+
+def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
+    """Return the node with the anonymous volumes of each slot that is stopped or scaled down."""
+    return state.stopped_on
+
+
+def services_with_anonymous_data(state: State) -> list[str]:
+    """Return the services that only anonymous volumes keep on their hosts: written ones, or ones not known yet."""
+    unknown = (each.slot for own in state.active_promises.values() for each in own if may_have_written(state, each))
+    names = {service_of(slot) for slot in (*state.bound_by_adoption, *unknown)}
+    return sorted(name for name in names if has_only_anonymous_data(state.services[name]))
+
+
+def assigned_node(state: State, slot: Slot) -> NodeId | None:
+    """Return the node to which an operator or a deploy has sent ``slot``, until the slot has data there.
+
+    It is empty if the slot may start on any node, and None if there is no such order.
+    """
+    order = state.latest_moves.get(slot)
+    return None if order is None or slot in state.home_by_slot else order.to
+
+
+def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:
+    """Whether an operator has given up the anonymous volumes that ``slot`` has on ``node``."""
+    return (node, slot) in state.releases
+
+
+def with_retained(state: State, retained: Iterable[Home], node: NodeId) -> State:
+    """Return ``state`` as it will be once ``node`` has reported the data that an earlier deployment has left."""
+    homes = [replace(home, node=home.node or node) for home in retained]
+    adoptions = state.adoptions.union((home.slot, True) for home in homes if home.is_adopted)
+    return replace(state, homes=(*state.homes, *homes), adoptions=adoptions)

@@ -1,0 +1,137 @@
+"""Convert between a document's records of data and those that a node keeps without it (``retained_data``). No IO."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Container, Iterable, Iterator
+from dataclasses import replace
+
+from gary.core.deployments.containers.hostnames import set_hostnames
+from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.deployments.replication.replicated_groups import replicated_slots
+from gary.core.deployments.volumes.home_nodes import GUESSED_TURN
+from gary.core.deployments.volumes.hostname_records import ASSUMED
+from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.volumes.path_search import salted_hash
+from gary.model.identity import NodeId, index_of, service_of
+from gary.spec import Service, pin_to_json
+from gary.spec.hostnames import is_hostname
+from gary.transfer.images.image_identity import short_name
+
+_NO_SERVICE = "+"
+"""The service in the record of a volume that no slot's home record lists."""
+_APPLICATION = "*"
+"""Stands for the application's name in a hostname, because only members may store that name (rule 2)."""
+_NAME_CHARACTERS_MAX = 50
+
+
+def homes_to_retain(
+    state: State, node: NodeId, expelled: Container[NodeId], name_of: Callable[[NodeId], str]
+) -> list[Home]:
+    """Return the volume locations that ``node`` remembers when it drops a deployment's document.
+
+    These are the volumes on its host and, after a removal, those on other nodes, which may be down at the next
+    deploy. Some locations are known only from an operator's command or from an earlier deployment.
+    """
+    if state.drill is not None:  # Its data is deleted with it.
+        return []
+    last, locations = state.before_removal, state.before_removal.locations
+    copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
+    # The next deploy may not replicate their anonymous volumes, and must still wait for them.
+    adopted = last.adopted.union(each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied)
+    homes = [
+        Home(move.to, slot, move.turn, 0, (), name_of(move.to))
+        for slot, move in last.latest_moves.items()
+        if move.to and slot not in last.recorded_homes
+    ]
+    own = (home for slot, home in last.data_at(node).items() if last.home_by_slot[slot].node in expelled)
+    for home in dict.fromkeys((*last.home_by_slot.values(), *own)):
+        claims = {source: locations.find(source, index_of(home.slot)) for source in home.sources}
+        kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
+        if kept or not home.sources or home.slot in adopted:
+            homes.append(replace(home, sources=kept))
+    homes += _released_without_successor(last) if state.is_removed else ()
+    listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
+    homes += [
+        Home(claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node))
+        for claim in locations.newest()
+        if claim.node and claim not in listed
+    ]
+    homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
+    homes = [_with_image(last, replace(home, is_adopted=home.slot in adopted)) for home in homes]
+    others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
+    return [*(replace(home, node="") for home in homes if home.node == node), *others]
+
+
+def last_version(state: State, name: str) -> Service | None:
+    """Return the service as it was last deployed, also if a later deploy has removed it."""
+    newest_first = sorted(state.specs, key=lambda generation: generation.order, reverse=True)
+    versions = (state.specs[generation].service(name) for generation in newest_first)
+    return state.services.get(name) or next(filter(None, versions), None)
+
+
+def image_key(service: Service) -> str:
+    """Return a hash of the image that the service asks for, however its name is spelled."""
+    return salted_hash(service.platform, short_name(service.image))
+
+
+def _with_image(state: State, home: Home) -> Home:
+    service = last_version(state, service_of(home.slot))
+    if service is None or service.pin is None:
+        return home
+    return replace(home, image_key=image_key(service), pin=json.dumps(pin_to_json(service.pin)))
+
+
+def _released_without_successor(state: State) -> Iterator[Home]:
+    """Yield the homes of released slots that have not started elsewhere. A removal cancels such a release.
+
+    The former home may not know of it. If a later deploy started empty, that node's older data would win on its return.
+    """
+    for slot, move in state.latest_moves.items():
+        former = [home for home in state.homes if home.slot == slot and home.node in state.holders]
+        if former and not move.to and slot not in state.recorded_homes:
+            home = max(former, key=lambda each: (each.turn, -each.since))
+            claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
+            if released := tuple(source for source, claim in claims.items() if claim and not claim.node):
+                yield replace(home, sources=released)
+
+
+def _without_name(state: State, hostname: str) -> str:
+    return hostname.replace(_name_in_hostname(state.name), _APPLICATION) if hostname else ""
+
+
+def hostname_in(home: Home, application: str) -> str:
+    """Return the hostname that a retained record keeps for its slot, or an empty string."""
+    return home.hostname.replace(_APPLICATION, _name_in_hostname(application))
+
+
+def _name_in_hostname(application: str) -> str:
+    """Return the part of the application's name that even a shortened default hostname has."""
+    return application.replace("_", "-")[:_NAME_CHARACTERS_MAX]
+
+
+def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft: Draft) -> None:
+    """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
+    for home in sorted(retained, key=lambda home: (home.since, home.turn)):
+        slot, index = home.slot, index_of(home.slot)
+        for name in state.locations.names(home.sources):
+            known = state.locations.find(name, index)
+            if known is None or known.rank < (home.since, home.turn):
+                draft.locate(Location(name, index, home.node or node, home.since, home.turn))
+        recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
+        if service_of(slot) == _NO_SERVICE:
+            continue
+        if home.is_adopted and slot not in state.adopted and (slot, False) not in state.adoptions:
+            draft.adopt(slot, has_volumes=True)
+        named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
+        if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
+            set_hostnames(state, node, {slot: hostname}, draft)
+        if recorded is None:
+            is_news = moved is None or (moved.turn == GUESSED_TURN and not home.node)
+        else:
+            is_news = not home.node and home.turn > recorded.turn and home.since >= recorded.since
+        if is_news and home.node:
+            draft.move(Move(slot, GUESSED_TURN, home.node))
+        elif is_news:
+            draft.settle(replace(home, node=node))

@@ -1,0 +1,242 @@
+"""Find the node that has the newest data of each named volume and host path. No IO.
+
+Data belongs to its volume, whichever services mount it. Each replica index has its own. A home record claims the
+volumes that it lists, and a ``Location`` entry claims one that no home record could: a released volume, one that its
+slot has left behind, or one from an earlier deployment. The claim with the highest rank wins, and a node that takes
+data over outranks the claims that it knows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Protocol
+
+from gary.model.identity import NodeId, Slot, index_of, service_of
+from gary.spec import Service, has_home, sources
+from gary.spec.host_data import is_within
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
+
+    ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
+    started there. It tells older data from newer data, even if two sides of a partition deployed independently.
+    ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
+    ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
+    ``is_adopted``: the slot is in ``State.adopted``. Only ``retained_data`` sets that too.
+    ``image_key`` and ``pin``, also only there: a hash of the image's name, and the image that wrote the data, as JSON.
+    """
+
+    node: NodeId
+    slot: Slot
+    turn: int
+    since: int
+    sources: tuple[str, ...]
+    host: str
+    hostname: str = ""
+    is_adopted: bool = False
+    image_key: str = ""
+    pin: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
+
+    ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
+    """
+
+    slot: Slot
+    turn: int
+    to: NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """A claim that ``node`` has the newest data of a volume or path. An empty ``node`` means that it was released.
+
+    ``since`` and ``turn`` are those of ``Home``.
+    """
+
+    name: str
+    index: str
+    node: NodeId
+    since: int
+    turn: int
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        return self.since, self.turn
+
+
+def since_after(known: Iterable[Location], clock: int, turn: int) -> int:
+    """Return the lowest ``since`` from ``clock`` on with which a claim of ``turn`` outranks the ``known`` ones."""
+    return max((clock, *(claim.since + (turn <= claim.turn) for claim in known)))
+
+
+def overlaps(names: Iterable[str], others: Iterable[str]) -> bool:
+    """Whether two lists have a volume in common, or a path of one is inside a path of the other."""
+    others = tuple(others)
+    return any(is_within(name, other) or is_within(other, name) for name in names for other in others)
+
+
+def slots_together(services: Mapping[str, Service], names: Iterable[str], slot: Slot) -> tuple[Slot, ...]:
+    """Return the other slots of the services ``names`` that share data with ``slot``.
+
+    The slots of these services are divided into groups, and each group runs on one node. The service with the fewest
+    replicas determines the number of groups. There is only one group if the replicas of one service also share data.
+    """
+    wanted = [service for name in sorted(names) if (service := services[name]).replicas]
+    if not wanted or not index_of(slot).isdecimal():
+        return ()
+    groups = 1 if any(service.share_data for service in wanted) else min(service.replicas for service in wanted)
+    first = (int(index_of(slot)) - 1) % groups + 1
+    slots = (f"{each.name}/{index}" for each in wanted for index in range(first, each.replicas + 1, groups))
+    return tuple(other for other in slots if other != slot)
+
+
+class Records(Protocol):
+    """The parts of a deployment's ``State`` that locate its data."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def services(self) -> Mapping[str, Service]: ...
+    @property
+    def sharing(self) -> Mapping[str, frozenset[str]]: ...
+    @property
+    def homes(self) -> tuple[Home, ...]: ...
+    @property
+    def recorded_homes(self) -> Mapping[Slot, Home]: ...
+    @property
+    def latest_moves(self) -> Mapping[Slot, Move]: ...
+    @property
+    def located(self) -> tuple[Location, ...]: ...
+
+
+class VolumeLocations:
+    """The claims of one state. ``proven``: the nodes on which the current version of a service has been healthy."""
+
+    def __init__(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> None:
+        self._prefix = f"{state.name}_"
+        self._services, self._sharing, self._homes = state.services, state.sharing, state.recorded_homes
+        self._written = {name: self.names(sources(service)) for name, service in state.services.items()}
+        caches = (self._written[name] for name, each in state.services.items() if not has_home(each))
+        self._caches = {name for names in caches for name in names}
+        self._claims: dict[str, list[Location]] = {}
+        self._needed: dict[Slot, tuple[Location, ...]] = {}
+        claims = (*self._claims_of_homes(state), *state.located)
+        for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
+            self._claims.setdefault(claim.index, []).append(claim)
+        self._caches.update(self._paths_on_other_hosts(state, proven))
+
+    def _paths_on_other_hosts(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> Iterator[str]:
+        """Yield the formerly written paths that Gary 0.14 has let a service read on a host that has its own copy."""
+        claims = [claim for claims in self._claims.values() for claim in claims]
+        paths = {claim.name for claim in claims if claim.name.startswith("/") and not self.is_covered(claim.name)}
+        hosts = {home.node for home in state.homes} | {claim.node for claim in claims}
+        for node, service in proven if paths else ():
+            if node not in hosts:
+                yield from paths.intersection(sources(state.services[service], read_only=True))
+
+    def _claims_of_homes(self, state: Records) -> Iterator[Location]:
+        """Yield each slot's latest claim to each volume. Gary 0.14 records a release only as a move of the slot."""
+        latest: dict[tuple[Slot, str], Home] = {}
+        for home in sorted(state.homes, key=lambda home: (-home.turn, home.since, home.node)):
+            for name in self.names(home.sources):
+                latest.setdefault((home.slot, name), home)
+        for (slot, name), home in latest.items():
+            if slot not in self._homes and name in self._written.get(service_of(slot), ()):
+                moved = state.latest_moves[slot]
+                yield Location(name, index_of(slot), moved.to, home.since, moved.turn)
+            else:
+                yield Location(name, index_of(slot), home.node, home.since, home.turn)
+
+    def names(self, mounted: Iterable[str]) -> list[str]:
+        """Return one name for each source, whether the file gives its Compose name or its name in the engine."""
+        return [source.removeprefix(self._prefix) for source in mounted]
+
+    def names_used(self, service: Service) -> list[str]:
+        """Return the data that the service must find. What a service without a home node writes is only a cache."""
+        read = [name for name in self.names(sources(service, read_only=True)) if name not in self._caches]
+        return [*self.names(sources(service)), *read] if has_home(service) else read
+
+    def is_written(self, name: str) -> bool:
+        return any(name in written for written in self._written.values())
+
+    def is_covered(self, name: str) -> bool:
+        """Whether a service writes ``name``, or a path inside or around it."""
+        return any(overlaps((name,), written) for written in self._written.values())
+
+    def newest(self) -> list[Location]:
+        """Return the winning claim to every volume and path."""
+        keys = {(claim.name, claim.index) for claims in self._claims.values() for claim in claims}
+        return [claim for name, index in sorted(keys) if (claim := self.find(name, index))]
+
+    def find(self, source: str, index: str) -> Location | None:
+        """Return the winning claim to exactly this volume or path."""
+        name = source.removeprefix(self._prefix)
+        return next((claim for claim in self._claims.get(index, ()) if claim.name == name), None)
+
+    def claims_to(self, mounted: Iterable[str], index: str) -> list[Location]:
+        names = self.names(mounted)
+        return [claim for claim in self._claims.get(index, ()) if overlaps((claim.name,), names)]
+
+    def used_by(self, slot: Slot, service: Service) -> list[Location]:
+        """Return where the data is that a container of ``service`` mounts, as far as it has ever been written."""
+        if not self._claims or not index_of(slot).isdecimal() or not (names := self.names_used(service)):
+            return []
+        together = (slot, *self._together(slot))
+        lowest, written = min(map(index_of, together), key=int), self.names(sources(service))
+        found: list[Location] = []
+        for name in names:
+            has_writer = any(name in self._written.get(service_of(each), ()) for each in together)
+            fallback = lowest if name in written or has_writer else "1"
+            first = index_of(slot) if name in written else lowest
+            found += self._parts(name, first, together) or self._parts(name, fallback, together)
+        return found
+
+    def _parts(self, name: str, index: str, together: tuple[Slot, ...]) -> list[Location]:
+        """Return the winning claims to ``name``, and to the paths inside it, for the first slot of ``together``."""
+        own = {name}.union(*(self._written.get(service_of(slot), ()) for slot in together))
+        # Services whose paths are only nested, and not shared, each have their own.
+        claims = [
+            claim for claim in self.claims_to((name,), index) if claim.name in own or not self.is_written(claim.name)
+        ]
+        home = self._homes.get(together[0])
+        if home is not None and name in self.names(home.sources):
+            # A first start elsewhere, as in a network partition, has not taken this slot's data with it.
+            later = (claim for claim in claims if claim.rank > (home.since, home.turn) and claim.node != home.node)
+            if not any(claim.turn for claim in later):
+                return [Location(name, index, home.node, home.since, home.turn)]
+        parts = sorted({max(name, claim.name, key=len) for claim in claims})
+        return [next(claim for claim in claims if is_within(part, claim.name)) for part in parts]
+
+    def needed_by(self, slot: Slot) -> tuple[Location, ...]:
+        """Return the data that binds the current version of ``slot`` to a node.
+
+        A slot that is replicated, or is about to create a volume, must also be with the data of the rest of its group.
+        """
+        if slot not in self._needed:
+            service = self._services.get(service_of(slot))
+            found = [] if service is None else self.used_by(slot, service)
+            if service is not None and service.name in self._sharing and has_home(service):
+                known = [claim.name for claim in found if claim.node]
+                if service.replicate or not all(overlaps((name,), known) for name in self._written[service.name]):
+                    stopped = sorted(name for name in self._sharing[service.name] if not self._services[name].replicas)
+                    for other in (*self._together(slot), *(f"{name}/{index_of(slot)}" for name in stopped)):
+                        found += self.used_by(other, self._services[service_of(other)])
+                if not known and not service.replicate:
+                    # Concurrent deploys may have spread the replicas of one volume. A slot without data joins one.
+                    found = [*{claim.name: claim for claim in reversed(found) if claim.node}.values()][::-1]
+            self._needed[slot] = tuple(claim for claim in found if claim.node)
+        return self._needed[slot]
+
+    def nodes_of(self, slot: Slot) -> frozenset[NodeId]:
+        """Return the nodes that have the data for ``slot``. If there are several, it can start on none."""
+        return frozenset(claim.node for claim in self.needed_by(slot))
+
+    def _together(self, slot: Slot) -> tuple[Slot, ...]:
+        return slots_together(self._services, self._sharing.get(service_of(slot), ()), slot)

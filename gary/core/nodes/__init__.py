@@ -1,0 +1,1 @@
+"""What this node knows about the other nodes, and what it tells them about itself."""

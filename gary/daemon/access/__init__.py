@@ -1,0 +1,1 @@
+"""IO for certificates and joins, and the checks of what a container may access on this host."""

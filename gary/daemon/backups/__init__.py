@@ -1,0 +1,1 @@
+"""IO for backups and restores."""

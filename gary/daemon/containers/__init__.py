@@ -1,0 +1,1 @@
+"""Watch and measure this host's containers."""

@@ -1,0 +1,1 @@
+"""IO for the data of drills."""

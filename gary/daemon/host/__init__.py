@@ -1,0 +1,1 @@
+"""Examine this host: its identity, its features, its disk and its faults."""

@@ -1,0 +1,1 @@
+"""IO for images and large uploaded files."""

@@ -1,0 +1,1 @@
+"""IO for private networks, floating addresses and the sockets of proxies."""

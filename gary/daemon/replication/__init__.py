@@ -1,0 +1,1 @@
+"""IO for replicated data: live data, snapshots and the fence."""

@@ -1,0 +1,1 @@
+"""IO for the secrets, configs and uploaded files that containers mount."""

@@ -1,0 +1,1 @@
+"""Inspect and copy the data of services."""

@@ -1,1 +1,0 @@
-"""The adapter that finds, copies and replaces the data that services write: volumes and writable bind mounts."""

@@ -1,0 +1,1 @@
+"""The identifiers, codes and errors that all layers share. No IO."""

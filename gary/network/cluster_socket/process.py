@@ -1,0 +1,83 @@
+"""The main program of the process that serves one cluster socket. It outlives the agent, and keeps the last listing.
+
+``gary.system.child_processes`` describes the protocol. A frame is a pickled ``Listing``. Agents of other versions expect the
+greeting to be a JSON object with ``build``, and the first descriptor to be the socket that containers mount. While no
+agent is connected, the server exits if its directory is removed.
+"""
+
+from __future__ import annotations
+
+import json
+import mmap
+import os
+import pickle
+import select
+import socket
+import sys
+import threading
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from gary.network.cluster_socket.base import CONTROL_NAME, COUNTERS
+from gary.network.cluster_socket.http_server import HttpServer
+
+PROCESS_NAME: Final = "gary-socket"
+LENGTH_SIZE_BYTES: Final = 4
+_CHECK_INTERVAL_S: Final = 5.0
+_NOBODY: Final = 65534
+
+
+def main(path: str, build: str, agent: int, *files: int) -> None:
+    """Serve the socket in the directory ``path``, until an agent or the directory's removal ends this process."""
+    Path("/proc/self/comm").write_text(PROCESS_NAME)
+    os.chdir(path)
+    directory, control = os.open(".", os.O_PATH), socket.socket(socket.AF_UNIX)
+    Path(CONTROL_NAME).unlink(missing_ok=True)
+    control.bind(CONTROL_NAME)
+    control.listen()
+    if os.geteuid() == 0:  # The clients face the internet.
+        os.setgroups([])
+        os.setgid(_NOBODY)
+        os.setuid(_NOBODY)
+    counters = memoryview(mmap.mmap(files[1], 0)).cast("Q")
+
+    def count(counter: str) -> None:
+        counters[COUNTERS.index(counter)] += 1
+
+    server, connection = HttpServer(count), socket.socket(fileno=agent)
+    threading.Thread(target=_serve_clients, args=(socket.socket(fileno=files[0]), server), daemon=True).start()
+    while _serve_agent(connection, server, build, files):
+        while not select.select([control], [], [], _CHECK_INTERVAL_S)[0]:
+            if not os.fstat(directory).st_nlink:
+                return
+        connection, _ = control.accept()
+
+
+def _serve_clients(public: socket.socket, server: HttpServer) -> None:
+    """Accept clients for ever. An error ends the process, so that the agent restarts it."""
+    try:
+        while select.select([public], [], []):
+            with suppress(BlockingIOError, ConnectionError):  # The client has gone.
+                server.serve(public.accept()[0])
+    finally:
+        traceback.print_exc()
+        os._exit(1)
+
+
+def _serve_agent(agent: socket.socket, server: HttpServer, build: str, files: tuple[int, ...]) -> bool:
+    """Greet the agent and take its listings until it disconnects. Return False if this server must exit."""
+    agent.setblocking(True)
+    with agent, agent.makefile("rb") as reader, suppress(ConnectionError):  # The agent has exited.
+        socket.send_fds(agent, [json.dumps({"build": build}).encode()], files)
+        while size := int.from_bytes(header := reader.read(LENGTH_SIZE_BYTES)):
+            if len(frame := reader.read(size)) == size:
+                server.update(pickle.loads(frame))
+                agent.sendall(b"\0")
+        return header != bytes(LENGTH_SIZE_BYTES)
+    return True
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:]))

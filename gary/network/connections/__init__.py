@@ -1,0 +1,1 @@
+"""Find and reset the TCP connections whose other end is gone."""

@@ -1,0 +1,1 @@
+"""The nftables and iptables rules of private networks and ingress ports."""

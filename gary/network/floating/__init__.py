@@ -1,0 +1,1 @@
+"""Add floating addresses to this host, and announce them."""

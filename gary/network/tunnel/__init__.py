@@ -1,0 +1,1 @@
+"""The WireGuard tunnel between hosts, and the probes of its paths."""

@@ -1,0 +1,106 @@
+"""Creates and removes the engine's bridge network for each of Gary's private networks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+
+from gary.docker_client.client import REQUEST_S_MAX
+from gary.network.base import bridge
+from gary.runtime.base import (
+    Attachment,
+    StartRequest,
+)
+from gary.runtime.docker import networks
+from gary.runtime.docker.connection import START_S_MAX, Connection
+from gary.runtime.shared_lookups import SharedLookups
+
+
+class Bridges:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._request = partial(connection.query, limit_s=START_S_MAX)
+        self._lock = asyncio.Lock()
+        self._lookups: SharedLookups[str] = SharedLookups()
+        self._pending_requests: list[StartRequest] = []
+
+    @contextmanager
+    def keeping_for(self, request: StartRequest) -> Iterator[None]:
+        """Protect the networks of ``request`` from ``keep`` while its container is being created."""
+        self._pending_requests.append(request)
+        try:
+            yield
+        finally:
+            self._pending_requests.remove(request)
+
+    async def ensure(self, attachment: Attachment) -> None:
+        """Create the network, or replace one that has other settings. Concurrent callers share the requests."""
+        settings = attachment.network, attachment.addresses, attachment.is_internal
+        await self._lookups.get(settings, partial(self._find_or_create, attachment))
+
+    async def _find_or_create(self, attachment: Attachment) -> str:
+        """Return the name of the network."""
+        async with self._lock:
+            name = bridge(attachment.network)
+            present = await self._request("GET", "networks", params={"filters": {"name": [f"^{name}$"]}})
+            if any(networks.matches_attachment(network, attachment) for network in present):
+                return name
+            for network in present:  # The settings have changed. Deleting fails while the network is in use.
+                await self._request("DELETE", f"networks/{network['Id']}")
+            await self._request("POST", "networks/create", data=networks.creation(attachment))
+            return name
+
+    async def connect(self, container_id: str, further: Sequence[Attachment]) -> None:
+        """Connect a container to its additional networks. Before API 1.44, it can be created with only one.
+
+        This runs before every start, because the agent may have been restarted since it created the container.
+        """
+        if not further:
+            return
+        present = networks.joined(await self._request("GET", f"containers/{container_id}/json"))
+        for attachment in further:
+            await self.ensure(attachment)
+            if bridge(attachment.network) not in present:
+                endpoint = {"Container": container_id, "EndpointConfig": networks.endpoint(attachment)}
+                await self._request("POST", f"networks/{bridge(attachment.network)}/connect", data=endpoint)
+
+    async def rejoin(self, container_id: str, request: StartRequest) -> None:
+        """Connect a stopped container to the networks that were pruned. It remembers them by their former ids."""
+        found = await self._request("GET", f"containers/{container_id}/json")
+        for attachment in request.attachments:
+            await self.ensure(attachment)
+            name = bridge(attachment.network)
+            former = (found["NetworkSettings"]["Networks"] or {}).get(name)
+            if former is not None and former["NetworkID"] in (
+                "",
+                (await self._request("GET", f"networks/{name}"))["Id"],
+            ):
+                continue
+            if former is not None:
+                await self._request(
+                    "POST", f"networks/{name}/disconnect", data={"Container": container_id, "Force": True}
+                )
+            settings = networks.endpoint(attachment)
+            if request.service.mac_address and attachment is request.attachments[0]:
+                settings["MacAddress"] = request.service.mac_address
+            await self._request(
+                "POST", f"networks/{name}/connect", data={"Container": container_id, "EndpointConfig": settings}
+            )
+
+    async def keep(self, wanted: Collection[str]) -> None:
+        async with self._lock, self._connection.engine(REQUEST_S_MAX):
+            filters = {"label": [networks.LABEL_NETWORK]}
+            listed = await self._request("GET", "networks", params={"filters": filters})
+            # ``wanted`` may be out of date, so also keep the networks of containers that are being created.
+            kept = {
+                *wanted,
+                *(place.network for request in self._pending_requests for place in request.attachments),
+            }
+            if unwanted := networks.unwanted(listed, kept):
+                # A container that has not started yet needs its network too. It may belong to another agent.
+                containers = await self._connection.containers(all=True)
+                used = {name for container in containers for name in networks.joined(container)}
+                for name in sorted(unwanted - used):
+                    await self._request("DELETE", f"networks/{name}")

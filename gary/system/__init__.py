@@ -1,0 +1,1 @@
+"""Helpers for the operating system and for Gary's own processes."""

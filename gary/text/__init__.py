@@ -1,0 +1,1 @@
+"""Read and write text: files, addresses, times and shell commands."""

@@ -1,0 +1,1 @@
+"""Store, export and transfer images and uploaded files."""

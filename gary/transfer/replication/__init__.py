@@ -1,0 +1,1 @@
+"""Transfer the snapshots of replicated data."""

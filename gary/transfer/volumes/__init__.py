@@ -1,0 +1,1 @@
+"""Transfer the data of services with rsync."""

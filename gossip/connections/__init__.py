@@ -1,0 +1,1 @@
+"""The connections of the nng transport: dialling, framing, flow control and recovery."""

@@ -1,0 +1,1 @@
+"""The SWIM membership protocol, without IO. Start at ``swim``."""
