@@ -29,8 +29,8 @@ from tests.engines.databases import IMAGE
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
 from tests.engines.releases import PRESENT, Release, released
-from tests.gary.data.hosts import shell, small_disk
-from tests.gary.data.stores import STORE, store_host
+from tests.gary.volumes.hosts import shell, small_disk
+from tests.gary.volumes.replication.stores import STORE, store_host
 
 Figures = Iterator[tuple[str, str]]
 REPLICATED = {"replicate": True, "partition": "failover"}

@@ -23,7 +23,7 @@ from tests.benchmarks.measuring import resident_mb, wait_until
 from tests.engines.applications import application
 from tests.engines.engines import request
 from tests.engines.hosts import Cluster, Host, cluster
-from tests.engines.images import MB, FreshImage, fresh_image
+from tests.engines.images.support import MB, FreshImage, fresh_image
 from tests.engines.namespaces import address, run
 
 TIMEOUT_S = 600.0

@@ -28,15 +28,15 @@ LIBRARY_TESTS = {
     ("msgpack", "automerge"): (
         "tests/crdt",
         "tests/gary/core/deployments/test_document.py",
-        "tests/gary/core/test_messages.py",
-        "tests/gary/core/test_records.py",
+        "tests/gary/core/messaging/test_messages.py",
+        "tests/gary/core/storage/test_records.py",
         "tests/gary/spec/test_codec.py",
         "tests/gossip/test_fuzz.py",
         "tests/gossip/test_messages.py",
     ),
-    ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/test_nng_tls.py"),
-    ("apprise", "requests"): ("tests/gary/daemon/test_notifier.py",),
-    ("pynacl",): ("tests/gary/core/trust",),
+    ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/connections/test_nng_tls.py"),
+    ("apprise", "requests"): ("tests/gary/daemon/notifications/test_notifier.py",),
+    ("pynacl",): ("tests/gary/core/access/trust",),
 }
 """The tests that exercise each group of libraries."""
 

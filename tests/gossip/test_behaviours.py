@@ -1,7 +1,7 @@
 """The numbered list of behaviours that are commonly expected of a membership layer, tested on the ``Swim`` core.
 
 They are collected from the test suites of memberlist, serf, foca, swift-cluster-membership and Rapid. Number 23, about
-a slow disk, needs complete agents: see ``tests/simulations/test_troubles_of_one_host.py``.
+a slow disk, needs complete agents: see ``tests/simulations/nodes/test_troubles_of_one_host.py``.
 """
 
 import math

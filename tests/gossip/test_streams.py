@@ -13,7 +13,7 @@ from gossip.errors import PeerUnreachable, TransportError
 from gossip.streams import StreamTransport
 from gossip.testing import Node, Recorder, TransportContract, node_id
 from gossip.transport import GUEST, Credentials, Lane, Peer, Transport, TransportConfig
-from tests.gossip.sockets import ClockAhead, eventually, run_with_clock
+from tests.gossip.connections.sockets import ClockAhead, eventually, run_with_clock
 
 ROOM = 8
 

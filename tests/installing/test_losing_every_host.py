@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
+from tests.engines.backups.test_backups import s3_server
 from tests.engines.hosts import in_parallel
 from tests.engines.https import Browser, acme_server, build_traefik, load_nginx, site
 from tests.engines.namespaces import address, workspace
 from tests.engines.outside import in_namespace
 from tests.engines.requirement import require_btrfs, require_packages
-from tests.engines.test_backups import s3_server
 from tests.inboxes import webhook
 from tests.installing.booted_hosts import CLIENT, booted_hosts
 from tests.installing.debian import cached_package, prepared

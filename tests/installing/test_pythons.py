@@ -39,7 +39,7 @@ def test_the_quick_tests_pass_with_the_newest_python() -> None:
 def test_the_quick_tests_of_libraries_and_system_calls_pass_with(version: str) -> None:
     """All quick tests run with an older and a newer Python. What else differs between builds is in these."""
     paths = (path for paths in LIBRARY_TESTS.values() for path in paths)
-    run_quick_tests(with_test_tools(version), "tests/gary/test_syscalls.py", *paths)
+    run_quick_tests(with_test_tools(version), "tests/gary/system/test_syscalls.py", *paths)
 
 
 @pytest.mark.parametrize("version", SUPPORTED)

@@ -25,9 +25,9 @@ from gossip import Send
 from simulations.cluster import FORMING_S, Cluster, reply_items
 from simulations.content.host_data import Run, mount_key
 from simulations.host import Host
+from tests.simulations.backups.test_backups import SETTINGS
 from tests.simulations.disk_changes import delete, unmount
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.test_backups import SETTINGS
 from tests.volume_files import ANONYMOUS, APP, PATH, VOLUMES, WITH_VOLUME, File, volume_named, volume_of
 from tests.volume_oracle import Container
 from tests.volume_restores import answer_of

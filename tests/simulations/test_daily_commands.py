@@ -19,7 +19,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Origin, Pin, Variant
 from simulations.cluster import Cluster
 from tests.gary.agent_double import AgentDouble
-from tests.simulations.test_replication_commands import Console
+from tests.simulations.replication.test_replication_commands import Console
 
 RECORDED = Path(__file__).with_name("daily_commands.txt")
 COLUMNS, LINES = 80, 24

@@ -14,7 +14,7 @@ from gary.core.storage.stored_records import put_cluster, put_ids
 from gary.model.identity import is_node_id
 from gary.storage.base import PutRecord, Stored, Table
 from gary.storage.memory import MemoryStorage
-from tests.gary.core.trust.standings import founded
+from tests.gary.core.access.trust.standings import founded
 from tests.gary.facts import A, B, C
 
 

@@ -18,7 +18,7 @@ from gary.core.node import Node
 from gary.core.nodes.advertising import Settings
 from gary.storage.memory import MemoryStorage
 from gossip import SwimConfig
-from tests.gary.core.trust.standings import CLUSTER, founded
+from tests.gary.core.access.trust.standings import CLUSTER, founded
 from tests.gary.facts import G1, promise, spec
 
 

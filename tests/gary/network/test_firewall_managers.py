@@ -16,8 +16,8 @@ from gary.network.base import Wanted
 from gary.network.testing import SHOP, network, part
 from tests.engines.engines import Engine
 from tests.engines.namespaces import workspace
+from tests.engines.networks.test_firewall_backends import table_of_the_guide
 from tests.engines.requirement import require_programs
-from tests.engines.test_firewall_backends import table_of_the_guide
 from tests.gary.network.hosts import hosts
 from tests.gary.network.published import FAR, NEAR, WEB, Site, run_container, seconds_until
 from tests.gary.network.test_linux import create_network

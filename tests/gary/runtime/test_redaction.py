@@ -21,7 +21,7 @@ from gary.runtime.redaction import Confidential
 from gary.spec import Healthcheck, Mount, MountType, Port, RuntimeName, Service
 from gary.spec.model import Hook
 from tests.engines.engines import Engine
-from tests.gary.runtime.test_docker import bench_on
+from tests.gary.runtime.docker.test_docker import bench_on
 
 PASSWORD = "hunter2Xq"
 

@@ -24,11 +24,11 @@ from simulations.content.placeholders import with_files
 from simulations.faults.replication import OFTEN
 from simulations.host import WALL_S, Host
 from simulations.releases.release import format_of
+from tests.simulations.backups.test_backups import SETTINGS
+from tests.simulations.images.test_content import ONE
 from tests.simulations.replicated import VOLUME, database
+from tests.simulations.replication.test_data_coverage import compose
 from tests.simulations.support import deployed, is_whole
-from tests.simulations.test_backups import SETTINGS
-from tests.simulations.test_content import ONE
-from tests.simulations.test_data_coverage import compose
 
 HOLD, FAILOVER = Partition.HOLD, Partition.FAILOVER
 ANONYMOUS = Mount(MountType.VOLUME, "", "/data")

@@ -22,7 +22,7 @@ from tests.archives import extract_all
 from tests.gary.state.recorded import HERE, recorded_answers
 from tests.gary.state.simulated import RECORDINGS, copy_to_disk, read, start_all, stopped, upgraded
 from tests.simulations.support import first_of, is_whole, soak
-from tests.simulations.test_upgrading_gary import change
+from tests.simulations.upgrades.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
 

@@ -13,16 +13,16 @@ from gary.spec import Mount, MountType, Partition, Spec
 from simulations.host import Host
 from tests.gary.state.simulated import start_all, stopped, upgraded
 from tests.gary.state.test_simulated_clusters import mounted_data, specs
-from tests.simulations import test_application_groups as groups
-from tests.simulations import test_backup_schedules as schedules
-from tests.simulations import test_data_coverage as coverage
-from tests.simulations import test_hostnames as hostnames
+from tests.simulations.access.test_erasing import has_url
+from tests.simulations.backups import test_backup_schedules as schedules
+from tests.simulations.backups.test_backups import Site
+from tests.simulations.containers import test_hostnames as hostnames
 from tests.simulations.disk_changes import delete
 from tests.simulations.replicated import database
+from tests.simulations.replication import test_application_groups as groups
+from tests.simulations.replication import test_data_coverage as coverage
 from tests.simulations.support import first_of, is_whole, settled
-from tests.simulations.test_backups import Site
-from tests.simulations.test_choosing_data import World
-from tests.simulations.test_erasing import has_url
+from tests.simulations.volumes.test_choosing_data import World
 
 pytestmark = pytest.mark.long
 

@@ -119,7 +119,7 @@ WAIT_MUTATIONS = {
         "a query from any home ends the wait": (" and len(after.record.all_voters) == 1", ""),
     }.items()
 }
-"""The waits that prevent two homes. ``tests/simulations/test_vote_waits.py`` removes the others."""
+"""The waits that prevent two homes. ``tests/simulations/replication/test_vote_waits.py`` removes the others."""
 QUICK_MUTATIONS |= WAIT_MUTATIONS.keys()
 
 MUTATIONS = {

@@ -1,0 +1,171 @@
+"""A writable host directory is a service's data, wherever it is, unless it belongs to the system."""
+
+import json
+
+import pytest
+
+from gary.compose import ComposeErrors, load
+from gary.model.errors import CommandError
+from gary.spec import Partition, decode, encode, from_json, scaled, sources, to_json
+from gary.spec.older_specs import LABEL
+from simulations.content.placeholders import filled
+from tests.simulations.replication.test_data_coverage import Shop
+from tests.simulations.support import asked
+from tests.simulations.upgrades.test_upgrading_gary import change
+
+MYSQL = "/usr/local/mysql"
+
+
+def shop(**services):
+    written = {name: keys if isinstance(keys, dict) else {"volumes": keys} for name, keys in services.items()}
+    file = {"name": "shop", "services": {name: {"image": name, **keys} for name, keys in written.items()}}
+    return filled(load(None, {}, text=json.dumps({**file, "volumes": {"data": {}}})))
+
+
+def as_before(spec, *, heals):
+    """Return the JSON of ``spec`` as an older CLI sends it, for which the services ``heals`` had no data."""
+    plain = to_json(spec)
+    for name, service in plain["services"].items():
+        service.get("service_labels", {}).pop(LABEL[0], None)
+        if name in heals:
+            service.pop("partition", None)
+    return plain
+
+
+def deploy_as_before(it, spec, *, heals):
+    for host in it.cluster.hosts:
+        host.files.own[MYSQL] = "tree:theirs"
+    list(asked(it.cluster, it.cluster.hosts[0], "deploy", {"spec": as_before(spec, heals=heals)}))
+    assert it.becomes_whole()
+
+
+def upgrade_without_a_restart(it):
+    before = [host.engine.living(it.cluster.clock.now) for host in it.cluster.hosts]
+    for host in it.cluster.hosts:
+        change(it.cluster, host, "")
+        it.cluster.run(5.0)
+    it.cluster.run(30.0)
+    assert [host.engine.living(it.cluster.clock.now) for host in it.cluster.hosts] == before
+    assert it.becomes_whole()
+
+
+@pytest.mark.parametrize("path", [MYSQL, "/etc/pihole", "/usr/share/elasticsearch/data", "/lib/app", "/usr/lib/unifi"])
+def test_a_writable_directory_among_system_files_is_data(path):
+    spec = shop(db=[f"{path}:/data"])
+    assert (sources(spec.services[0]), spec.services[0].partition) == ((path,), Partition.HOLD)
+    assert decode(encode(spec)) == from_json(to_json(spec)) == spec
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *("/", "/proc", "/sys/fs/cgroup", "/dev/dri", "/run/dbus", "/var/run/docker.sock", "/tmp/x", "/var/log/nginx"),
+        *("/lib/modules", "/etc/localtime", "/etc", "/usr/bin/docker", "/etc/ssl/certs"),
+    ],
+)
+def test_what_belongs_to_the_system_is_no_data(path):
+    (service,) = shop(db=[f"{path}:/data"]).services
+    assert (sources(service), service.partition) == ((), Partition.HEAL)
+
+
+def test_a_directory_is_a_cache_only_if_the_file_says_so():
+    cache = shop(db={"volumes": [f"{MYSQL}:/data"], "x-gary": {"partition": "heal"}})
+    assert from_json(to_json(cache)).services[0].partition is Partition.HEAL
+    spec = shop(db=[f"{MYSQL}:/data"])
+    assert from_json(as_before(spec, heals=["db"])) == spec
+
+
+@pytest.mark.long
+def test_a_service_waits_for_the_host_with_its_directory():
+    it = Shop()
+    it.up(shop(db=[f"{MYSQL}:/data"]))
+    for host in it.cluster.hosts:
+        host.files.own.setdefault(MYSQL, "empty")
+    it.lose_host_of("db")
+    assert not it.cluster.running()
+
+
+@pytest.mark.long
+def test_a_running_service_gets_its_home_at_the_upgrade():
+    it = Shop(release="0.17.0")
+    deploy_as_before(it, shop(db=[f"{MYSQL}:/data"]), heals=["db"])
+    upgrade_without_a_restart(it)
+    assert [row["source"] for row in it.ask("status")["data"]] == [MYSQL]
+    it.lose_host_of("db")
+    assert not it.cluster.running()
+
+
+@pytest.mark.long
+def test_the_upgrade_leaves_two_writers_of_a_path_on_their_hosts_and_a_deploy_does_not_choose():
+    it, spec = Shop(release="0.17.0"), shop(one=[f"{MYSQL}:/data"], two=[f"{MYSQL}:/data"], web=[f"{MYSQL}:/data:ro"])
+    deploy_as_before(it, spec, heals=["one", "two"])
+    assert it.host_of("one") is not it.host_of("two")
+    upgrade_without_a_restart(it)
+    with pytest.raises(CommandError, match=f"its services have written {MYSQL} on"):
+        it.up(spec)
+    it.lose_host_of("one")
+    assert "one/1" not in it.cluster.running()
+
+
+@pytest.mark.long
+def test_the_upgrade_adds_no_directory_to_replicated_data():
+    it, keys = Shop(release="0.17.0"), {"volumes": ["data:/data", f"{MYSQL}:/more"], "x-gary": {"replicate": True}}
+    deploy_as_before(it, shop(db=keys), heals=[])
+    upgrade_without_a_restart(it)
+    assert all(MYSQL in host.files.own for host in it.cluster.hosts)
+
+
+@pytest.mark.long
+def test_a_deploy_does_not_choose_between_hosts_with_files_at_a_path():
+    it = Shop()
+    for host in it.cluster.hosts[1:]:
+        host.files.own["/srv/db"] = f"tree:{host.name}"
+    with pytest.raises(CommandError, match="several hosts have data of db"):
+        it.up(shop(db=["/srv/db:/data"]))
+    chosen = it.cluster.hosts[2]
+    placement = {"placement": {"constraints": [f"node.hostname == {chosen.name}"]}}
+    it.up(shop(db={"volumes": ["/srv/db:/data"], "deploy": placement}))
+    assert it.host_of("db") is chosen
+
+
+def uploads(replicas, **keys):
+    return {"volumes": ["data:/uploads"], "deploy": {"replicas": replicas}, **keys}
+
+
+def test_several_replicas_with_data_need_a_choice():
+    with pytest.raises(ComposeErrors, match="the replicas of web write to data"):
+        shop(web=uploads(3))
+    for settings in ({"share_data": True}, {"share_data": False}, {"partition": "heal"}):
+        shop(web=uploads(3, **{"x-gary": settings}))
+    shop(web=uploads(3), worker=uploads(1))  # They all run with the one worker.
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("settings", "hosts"), [({}, 0), ({"share_data": True}, 1), ({"share_data": False}, 3)])
+def test_scaling_a_service_with_data_needs_a_choice(settings, hosts):
+    it = Shop()
+    it.up(shop(web=uploads(1, **{"x-gary": settings})))
+    if not hosts:
+        with pytest.raises(CommandError, match="the replicas of web write to data"):
+            it.ask("scale", services={"web": 3})
+        assert it.ask("status")["generation"] == 1
+        return
+    it.ask("scale", services={"web": 4})
+    it.cluster.run(15.0)
+    running = it.cluster.running()
+    assert (len(running), len({name for names in running.values() for name in names})) == (
+        3 if hosts == 3 else 4,
+        hosts,
+    )
+
+
+@pytest.mark.long
+def test_replicas_from_before_the_choice_may_return_to_their_data():
+    it = Shop()
+    it.cluster.deploy(it.cluster.hosts[0], scaled(shop(web=uploads(1)), {"web": 2}))
+    for count in (2, 0, 2):
+        it.ask("scale", services={"web": count})
+        assert it.cluster.run_until(lambda count=count: len(it.cluster.running()) == count, 20.0)
+        it.cluster.run(3.0)
+    with pytest.raises(CommandError, match="the replicas of web write to data"):
+        it.ask("scale", services={"web": 3})
