@@ -45,7 +45,7 @@ ONLY_IN = {
 """The files that may import each third-party package. A path that ends with a slash includes everything under it."""
 
 CORES = {
-    "gossip": ("swim", "member", "probe", "suspicion", "dissemination", "antientropy", "messages", "view"),
+    "gossip": ("membership",),
     "crdt": ("replica", "exchange"),
     "gary": ("core",),
 }
@@ -126,7 +126,10 @@ def test_cores_import_no_clock_randomness_or_io() -> None:
 
 
 ADAPTER_INTERFACES = {
-    *(f"gary.{name}.base" for name in ("cluster_socket", "data", "network", "runtime", "storage", "transfer")),
+    *(
+        f"gary.{name}.base"
+        for name in ("network.cluster_socket", "volumes", "network", "runtime", "storage", "transfer")
+    ),
     *(
         "gary.volumes.replication.snapshots",
         "gary.runtime.errors",
@@ -134,7 +137,8 @@ ADAPTER_INTERFACES = {
         "gary.transfer.images.image_identity",
     ),
 }
-"""All that the core may import from Gary's other packages, except ``gary.spec``."""
+"""All that the core may import from Gary's other packages, except the ``SHARED`` ones."""
+SHARED = ("gary.model", "gary.protocol", "gary.spec", "gary.text")
 IO_MODULES = (NOT_IN_CORES - {"time", "datetime"}) | {"os", "shutil", "ctypes", "aiohttp"}
 SEE_THE_NODE = {"agent.py", "gossip.py", "inbox.py", "full_disk_start.py", "host_shutdown.py"}
 
@@ -176,7 +180,7 @@ def _used_by_the_core() -> set[Path]:
 
 def test_the_core_imports_only_the_interfaces_of_adapters() -> None:
     in_packages = {_module_name(file) for file in _used_by_the_core() if file.parent != REPOSITORY / "gary"}
-    assert {name for name in in_packages if not name.startswith("gary.spec")} == ADAPTER_INTERFACES
+    assert {name for name in in_packages if not name.startswith(SHARED)} == ADAPTER_INTERFACES
 
 
 def test_the_core_imports_no_io_through_other_modules() -> None:
@@ -202,26 +206,29 @@ def test_the_architecture_page_lists_the_same_interfaces_and_users_of_the_node()
     assert listed == {name for name in ADAPTER_INTERFACES if not name.endswith(".base")}
 
 
-@pytest.mark.parametrize(
-    ("folder", "with_modules"), [("gary", True), ("gary/core", False), ("gary/core/commands", False)]
-)
-def test_there_is_no_import_cycle_between_siblings(folder: str, with_modules: bool) -> None:
-    """Inside the core, a package and a single module beside it may use each other."""
-    root, prefix = REPOSITORY / folder, folder.replace("/", ".") + "."
-    siblings = {path.parent.name: list(path.parent.rglob("*.py")) for path in root.glob("*/__init__.py")}
-    if with_modules:
-        siblings |= {file.stem: [file] for file in root.glob("*.py")}
-    imports = {
-        name: {
-            module.removeprefix(prefix).partition(".")[0]
-            for file in files
-            for module in _modules_named(file)
-            if module.startswith(prefix)
-        }
-        & siblings.keys() - {name}
-        for name, files in siblings.items()
-    }
-    TopologicalSorter(imports).prepare()  # Raises ``CycleError``, which names the cycle.
+PARTS_OF_THE_NODE = ("access", "containers", "nodes", "volumes")
+"""The modules directly in these folders of the core use the deployments, which in turn use them through protocols."""
+OWN_PACKAGES = ("access/trust", "networks/floating", "nodes/clones", "replication/failover")
+
+
+def _package_of(file: Path, root: Path) -> str | None:
+    """Return the sibling below ``root`` that has ``file``. In the core, a single module counts as none."""
+    if not file.is_relative_to(root):
+        return None
+    first, *rest = file.relative_to(root).parts
+    if root.name == "core" and len(rest) > 1 and f"{first}/{rest[0]}" in OWN_PACKAGES:
+        return f"{first}/{rest[0]}"
+    is_single = not rest or (root.name == "core" and first in PARTS_OF_THE_NODE and len(rest) == 1)
+    return None if is_single and "core" in root.parts[-2:] else first
+
+
+@pytest.mark.parametrize("folder", ["gary", "gary/core", "gary/core/commands"])
+def test_there_is_no_import_cycle_between_siblings(folder: str) -> None:
+    root, imports = REPOSITORY / folder, TopologicalSorter()
+    for file in _sources(folder):
+        if own := _package_of(file, root):
+            imports.add(own, *{_package_of(_place(module), root) for module in _modules_named(file)} - {own, None})
+    imports.prepare()  # Raises ``CycleError``, which names the cycle.
 
 
 def test_there_is_no_import_cycle_between_modules() -> None:
@@ -246,7 +253,9 @@ def _data_records_in(source: str) -> set[str]:
 
 @pytest.mark.long
 def test_only_one_package_reads_and_writes_the_records_of_where_data_is() -> None:
-    owners = {REPOSITORY / "gary/core/deployments" / name for name in ("data", "documents")}
+    owners = {
+        REPOSITORY / "gary/core/deployments" / name for name in ("volumes", "replication", "backups", "documents")
+    }
     found = {file: _data_records_in(file.read_text()) for file in _sources("gary") if file.parent not in owners}
     assert {file: used for file, used in found.items() if used} == {}, "use data_places.py and home_records.py"
 
@@ -278,7 +287,8 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "
-        "[importlib.import_module(name) for name in ('gossip.nng', 'gary.runtime.docker.runtime', 'gary.runtime.process')]; "
+        "[importlib.import_module(name) for name in "
+        "('gossip.nng', 'gary.runtime.docker.runtime', 'gary.runtime.process')]; "
         f"print(sorted({useless!r} & set(sys.modules)))"
     )
     ended = subprocess.run(

@@ -52,5 +52,5 @@ class FullDiskStart:
         here.cluster.start((peer.node for peer in peers), (), now)
         here.perform_swim(here.swim.start(now, peers))
         for deployment in here.deployments.values():
-            deployment.replication.resume(now)
+            deployment.sync.resume(now)
         here.evaluate_all()

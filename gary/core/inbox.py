@@ -143,13 +143,13 @@ class Inbox:
             case Sync():
                 deployment.received_sync(sender, message, now)
             case Behind():
-                deployment.replication.received_behind(sender, message, now)
+                deployment.sync.received_behind(sender, message, now)
             case Snapshot():
                 deployment.received_snapshot(sender, message, now)
             case Gone():
                 deployment.received_gone(sender, message, now)
             case Acquaintance():
-                deployment.replication.received_acquaintance(sender, message, now)
+                deployment.sync.received_acquaintance(sender, message, now)
             case Dismissed():
                 deployment.received_dismissed(sender, message, now)
             case Offer():
@@ -198,7 +198,7 @@ class Inbox:
             here.report_unsupported_format(id, document.state.format)
             return
         deployment = here.adopt(id, document)
-        deployment.replication.save(now)
+        deployment.sync.save(now)
         deployment.remove(here.tombstones.instances(id), now)
         deployment.received_invitation(sender, invitation, now)
 

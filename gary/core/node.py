@@ -562,9 +562,9 @@ class Node:
         )
         self.advertising.reservations.invalidate(id)
         if disk_error:
-            deployment.replication.hold_back(disk_error)
+            deployment.sync.hold_back(disk_error)
         if is_damaged:
-            deployment.replication.save(self.clock.now)
+            deployment.sync.save(self.clock.now)
         self.evaluate(id)
 
     def _salvage(self, stored: StoredDocument) -> Replica:

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from gary.system.child_processes import start_module
 from gary.transfer.errors import Interrupted, TransferFailed
-from gary.transfer.ipc import LENGTH_BYTES, Get, Report, Setup, WorkerRequest, framed
+from gary.transfer.ipc import LENGTH_BYTES, Get, Setup, WorkerReport, WorkerRequest, framed
 
 FETCHES_MAX = 64
 EXIT_TIMEOUT_S = 2.0
@@ -29,7 +29,7 @@ class TransferWorkerProcess:
         self._ended = ended
         self._pipe: asyncio.StreamWriter | None = None
         self._listening: asyncio.Task[None] | None = None
-        self._waiting: dict[int, asyncio.Future[Report]] = {}
+        self._waiting: dict[int, asyncio.Future[WorkerReport]] = {}
         self._number = 0
         self.copied: Mapping[str, int] = {}
         """The bytes that each running ``PullData`` has handled, by copy."""
@@ -38,7 +38,7 @@ class TransferWorkerProcess:
     def runs(self) -> bool:
         return self._pipe is not None
 
-    async def send(self, worker_request: WorkerRequest) -> asyncio.Future[Report]:
+    async def send(self, worker_request: WorkerRequest) -> asyncio.Future[WorkerReport]:
         """Send a request, starting the worker if needed, and return a future for its report. Calls must not overlap."""
         if isinstance(worker_request, Get) and len(self._waiting) >= FETCHES_MAX:
             raise TransferFailed(
@@ -77,7 +77,7 @@ class TransferWorkerProcess:
             self._pipe = None
             for number in list(self._waiting):
                 self._handle_report(
-                    Report(
+                    WorkerReport(
                         {}, number, failure="the process that transfers images and files exited; see the agent's log"
                     )
                 )
@@ -96,7 +96,7 @@ class TransferWorkerProcess:
             if report.is_idle and not self._waiting:
                 return
 
-    def _handle_report(self, report: Report) -> None:
+    def _handle_report(self, report: WorkerReport) -> None:
         self._counters.update(report.counted)
         self.copied = report.copied or {}
         waiting = self._waiting.pop(report.number, None)
@@ -104,7 +104,7 @@ class TransferWorkerProcess:
             waiting.set_result(report)
 
 
-def checked(report: Report) -> Report:
+def checked(report: WorkerReport) -> WorkerReport:
     """Return a transfer worker's report. Raises ``TransferFailed`` if the request failed."""
     if report.failure is not None and report.is_interrupted:
         raise Interrupted(report.failure, report.received_bytes)

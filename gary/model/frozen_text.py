@@ -1,7 +1,7 @@
 """Strings that look like messages, but are part of the format: released agents and CLIs compare them.
 
-Changing one breaks a cluster with mixed versions, so ``tests/gary/model/test_reasons.py`` freezes them. Code branches on
-``gary.model.reasons.ReasonCode``, and ``gary.model.reasons.describe`` chooses the wording that users see.
+Changing one breaks a cluster with mixed versions, so ``tests/gary/model/test_reasons.py`` freezes them. Code branches
+on ``gary.model.reasons.ReasonCode``, and ``gary.model.reasons.describe`` chooses the wording that users see.
 """
 
 from __future__ import annotations

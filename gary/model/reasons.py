@@ -1,7 +1,7 @@
 """Reason codes: why a slot is in its state, for decisions and for the ``reason_code`` field of the API.
 
-A promise stores its reason as one string, which starts with a literal of ``gary.model.frozen_text`` if it has a code. Only
-this module decodes that string. Agents of every release write the same literals, so their promises have codes too.
+A promise stores its reason as one string, which starts with a literal of ``gary.model.frozen_text`` if it has a code.
+Only this module decodes that string. Agents of every release write the same literals, so their promises have codes too.
 """
 
 from __future__ import annotations

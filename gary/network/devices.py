@@ -14,7 +14,7 @@ _VETH_PREFIX: Final = "n-"
 HOST_VETH: Final = f"{_VETH_PREFIX}host"
 """The name of the router's end of the veth pair to the host, which carries traffic from published ports."""
 DETOUR_MARK: Final = "02:67:61:72:00:00"
-"""The source MAC address of a frame whose replies will pass through the router; see ``gary.network.firewall.local_detour``."""
+"""The source MAC address of a frame whose replies will pass through the router; see ``firewall.local_detour``."""
 _INGRESS_SOURCES: Final = IPv4Network("240.0.0.0/16")
 """Source addresses that encode a published port. They are reserved (RFC 1112) and used only between host and router."""
 _ETHERNET_MTU: Final = 1500

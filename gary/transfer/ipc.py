@@ -1,6 +1,7 @@
 """Messages between an agent and its transfer worker process. They travel only over the pipes between the two.
 
-The agent sends a ``Setup`` and then pairs of a request number and a request. The worker sends ``Report`` messages.
+The agent sends a ``Setup`` and then pairs of a request number and a request. The worker sends ``WorkerReport``
+messages.
 """
 
 from __future__ import annotations
@@ -155,7 +156,7 @@ class DropSnapshot(NamedTuple):
 WorkerRequest = Admit | Revoke | Get | Sweep | PullData | EndCopy | ReceiveSnapshot | DropSnapshot
 
 
-class Report(NamedTuple):
+class WorkerReport(NamedTuple):
     """A message from the transfer worker to the agent, with metrics and optionally the result of a request.
 
     ``counted`` has the counter increments since the last report. ``number`` identifies the finished request, or is 0.
@@ -173,7 +174,7 @@ class Report(NamedTuple):
     is_interrupted: bool = False
 
 
-def framed(value: Setup | tuple[int, WorkerRequest] | Report) -> bytes:
+def framed(value: Setup | tuple[int, WorkerRequest] | WorkerReport) -> bytes:
     """Pickle ``value`` and prefix it with its length."""
     data = pickle.dumps(value)
     return len(data).to_bytes(LENGTH_BYTES) + data

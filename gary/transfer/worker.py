@@ -37,11 +37,11 @@ from gary.transfer.ipc import (
     Get,
     PullData,
     ReceiveSnapshot,
-    Report,
     Revoke,
     Setup,
     SnapshotOffer,
     Sweep,
+    WorkerReport,
     WorkerRequest,
     framed,
 )
@@ -169,7 +169,9 @@ class TransferWorker:
             copied = self._copies.progress()
             if number or counted or is_idle or copied:
                 sys.stdout.buffer.write(
-                    framed(Report(counted, number, ticket, failure, is_idle, copied, received_bytes, is_interrupted))
+                    framed(
+                        WorkerReport(counted, number, ticket, failure, is_idle, copied, received_bytes, is_interrupted)
+                    )
                 )
                 sys.stdout.buffer.flush()
 

@@ -30,7 +30,7 @@ _COMPLETE = "complete"
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class StagedMount:
     """One mount of a copy on the target.
 
     - ``directory``, ``destination``: the staging directory, and the resolved path that gets the data.
@@ -111,7 +111,7 @@ class Copy:
     deployment: str
     application: str
     node: str
-    stages: tuple[Stage, ...]
+    stages: tuple[StagedMount, ...]
 
 
 def short_hash(*parts: str) -> str:
@@ -148,17 +148,17 @@ class CopyRecords:
     def drop(self, id: str) -> None:
         (self._copies / short_hash(id)).unlink(missing_ok=True)
 
-    def placed_by(self, copy: Copy, stage: Stage) -> str | None:
+    def placed_by(self, copy: Copy, stage: StagedMount) -> str | None:
         """Return the ID of the deployment's copy that put the destination's present data there, or None."""
         return self._recorded_id(copy, stage, stage.destination)
 
-    def forget_staged(self, copy: Copy, stage: Stage) -> None:
+    def forget_staged(self, copy: Copy, stage: StagedMount) -> None:
         """Drop the record of data that is in its stage. Call this before deleting it, which frees its inode number."""
         if self._recorded_id(copy, stage, stage.data) is not None:
             self.forget(copy, stage)
             paths.flush(self._placed)
 
-    def _recorded_id(self, copy: Copy, stage: Stage, data: Path) -> str | None:
+    def _recorded_id(self, copy: Copy, stage: StagedMount, data: Path) -> str | None:
         found = paths.status(data)
         try:
             inode, _, id = self._placed_path(copy, stage).read_text(errors="replace").partition(" ")
@@ -166,10 +166,10 @@ class CopyRecords:
             return None
         return id if found is not None and inode == str(found.st_ino) else None
 
-    def place(self, copy: Copy, stage: Stage, inode: int) -> None:
+    def place(self, copy: Copy, stage: StagedMount, inode: int) -> None:
         paths.write_durably(self._placed_path(copy, stage), f"{inode} {copy.id}")
 
-    def forget(self, copy: Copy, stage: Stage) -> None:
+    def forget(self, copy: Copy, stage: StagedMount) -> None:
         """Drop the record of a destination that was removed. Other data there could get the same inode number."""
         self._placed_path(copy, stage).unlink(missing_ok=True)
 
@@ -177,7 +177,7 @@ class CopyRecords:
         """Like ``forget``, for data whose copy has ended."""
         (self._placed / short_hash(deployment, str(destination))).unlink(missing_ok=True)
 
-    def _placed_path(self, copy: Copy, stage: Stage) -> Path:
+    def _placed_path(self, copy: Copy, stage: StagedMount) -> Path:
         return self._placed / short_hash(copy.deployment, str(stage.destination))
 
 
@@ -185,7 +185,7 @@ def _read_copy(path: Path) -> Copy | None:
     try:
         fields = json.loads(path.read_bytes())
         stages = tuple(
-            Stage(
+            StagedMount(
                 mount=DataMount(DataKind(stage["mount"]["kind"]), stage["mount"]["name"], stage["mount"]["slot"]),
                 directory=Path(stage["directory"]),
                 destination=Path(stage["destination"]),

@@ -1,10 +1,10 @@
 """Connection pool for one lane (probe or bulk) of the nng transport: dialling, handshakes and send queues.
 
-``Link`` hides the underlying socket, and ``gossip.connections.framing`` defines the wire format. A frame stays in its peer's queue
-until a connection exists and its flow control window is open. A connection carries both directions, whichever side
-dialled. Everything runs on the event loop's thread except ``Link.dial``, which blocks a ``Dialler`` thread. There is no
-periodic timer: timers run only during a dial or a handshake, before a duplicate connection is closed, to retry a
-send, and while data is unacknowledged (``gossip.connections.stalls``).
+``Link`` hides the underlying socket, and ``gossip.connections.framing`` defines the wire format. A frame stays in its
+peer's queue until a connection exists and its flow control window is open. A connection carries both directions,
+whichever side dialled. Everything runs on the event loop's thread except ``Link.dial``, which blocks a ``Dialler``
+thread. There is no periodic timer: timers run only during a dial or a handshake, before a duplicate connection is
+closed, to retry a send, and while data is unacknowledged (``gossip.connections.stalls``).
 """
 
 from __future__ import annotations

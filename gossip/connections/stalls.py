@@ -1,4 +1,4 @@
-"""Watch a lane's connections while they send, and replace the stalled ones. ``gossip.connections.recovery`` explains when."""
+"""Watch a lane's connections while they send, and replace the stalled ones. ``recovery`` explains when."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
 """The member table of one node, with its indexes and counts.
 
-The table only stores members; ``gossip.membership.view`` decides whether an update overrides the stored state. The cost of a
-change does not depend on the number of members.
+The table only stores members; ``gossip.membership.view`` decides whether an update overrides the stored state. The cost
+of a change does not depend on the number of members.
 
 A member costs one entry each in the table, the address index and the roster, plus the immutable ``Member``, which many
-tables can share. Simulated nodes that start with equal tables share those too (``gossip.membership.layered_dict``). Data that only
-some members have, such as the time of death or of the last frame, is kept in separate tables.
+tables can share. Simulated nodes that start with equal tables share those too (``gossip.membership.layered_dict``).
+Data that only some members have, such as the time of death or of the last frame, is kept in separate tables.
 """
 
 from __future__ import annotations

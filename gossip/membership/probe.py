@@ -10,9 +10,9 @@ The second direct ping covers connection failures. A connection that breaks lose
 its listener briefly refuses all connections, including those of relays. If the second ping is refused and all relays
 fail too, the probe fails immediately.
 
-The timeouts grow with the path's round-trip time (``gossip.membership.round_trips``) and with a node's local health score
-(``gossip.membership.local_health``). Relays send a nack when the target does not reply, so a node that receives neither acks nor
-nacks knows that the problem may be its own.
+The timeouts grow with the path's round-trip time (``gossip.membership.round_trips``) and with a node's local health
+score (``gossip.membership.local_health``). Relays send a nack when the target does not reply, so a node that receives
+neither acks nor nacks knows that the problem may be its own.
 
 A member is also probed early, after a short random delay, if another node suspects it, a frame to it was refused, or it
 ignored an indirect probe request. Early probes confirm a suspicion within one probe window and quickly detect mass

@@ -13,9 +13,9 @@ from gossip.membership.member import Member, Status
 class Roll:
     """A read-only list of live members and their advertisements, which simulated nodes load with ``Swim.adopt``.
 
-    All nodes share one instance and store only their differences from it (``gossip.membership.layered_dict``), so a member costs
-    no memory per node. It must not be modified. Raises ``ValueError`` if a member is not alive, a node id or address
-    occurs twice, or a publication does not belong to a member.
+    All nodes share one instance and store only their differences from it (``gossip.membership.layered_dict``), so a
+    member costs no memory per node. It must not be modified. Raises ``ValueError`` if a member is not alive, a node id
+    or address occurs twice, or a publication does not belong to a member.
     """
 
     def __init__(self, members: Iterable[Member], publications: Iterable[Publication] = ()) -> None:

@@ -1,7 +1,7 @@
 """This node's view of the cluster, and the rules for merging membership updates (claims) into it.
 
-A claim is applied if it overrides the stored state (``gossip.membership.member``), and is then gossiped. Claims about this node
-are never applied: the node replies to them, and refutes them with a higher incarnation.
+A claim is applied if it overrides the stored state (``gossip.membership.member``), and is then gossiped. Claims about
+this node are never applied: the node replies to them, and refutes them with a higher incarnation.
 
 Nodes trust each other's claims, but no single node can make a responsive member appear dead. A report that another
 member is down, has left, or has lost its address only makes that member a suspect, with time to refute

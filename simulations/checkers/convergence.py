@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
@@ -138,7 +138,9 @@ class Members(Checker):
                     yield f"{state.name} is stored in only one zone"
             if len(states) != needed:
                 yield f"{state.name} is stored on {len(states)} nodes ({', '.join(states)}), expected {needed}"
-            stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
+            stated = {
+                node for node, member in state.members.items() if member.role is MemberRole.MEMBER and node in live
+            }
             if {live[node] for node in stated} != set(states):
                 yield f"the member list of {state.name} differs from the nodes that store its document"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot
 
@@ -15,7 +15,7 @@ def active_promises(state: State, slot: Slot) -> list[Promise]:
 def is_former_member(state: State, node: NodeId) -> bool:
     """Whether ``node`` has left the deployment or was removed from it."""
     member = state.members.get(node)
-    return member is not None and member.role in (Role.LEFT, Role.FORGOTTEN)
+    return member is not None and member.role in (MemberRole.LEFT, MemberRole.FORGOTTEN)
 
 
 def finished_moves(state: State, target: NodeId) -> set[str]:

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from gary.core.access.trust.keys import KeyPair, node_id_of
-from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.documents.state import MemberRole, State
 from gary.model.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
@@ -88,7 +88,7 @@ class DurableCopies:
         if copy.host.clock_ahead_s < _WEEK_S:
             return False
         states = filter(None, (self._disk_log.on_disk(host, copy.id) for host in self._hosts(copy.id)))
-        return any((member := state.members.get(copy.node)) and member.role is Role.FORGOTTEN for state in states)
+        return any((member := state.members.get(copy.node)) and member.role is MemberRole.FORGOTTEN for state in states)
 
     def saw_change(self, order: IssuedCommand) -> bool:
         """Whether a disk stored the change that the command asked for, and no disk had it before the command."""

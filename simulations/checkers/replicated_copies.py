@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.documents.state import MemberRole, State
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.core.replication.failover.protocol import Record
 from gary.core.replication.participant import Participant
@@ -163,7 +163,7 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
         if record.home not in there and not is_expected(state.spec, entry.slots[0]):
             continue  # Only a home replaces nodes, and a replica that is scaled down may have none.
         home = state.members.get(record.home)
-        if home and home.role is Role.FORGOTTEN and record.home in there and len(record.all_voters) > 1:
+        if home and home.role is MemberRole.FORGOTTEN and record.home in there and len(record.all_voters) > 1:
             yield f"the home of {entry.slots[0]} has returned, but is not a member again"
         if record.holders - there and able - record.holders - {record.home}:
             yield f"a lost holder of {entry.slots[0]} has not been replaced"

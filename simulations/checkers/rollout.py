@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import permutations
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage
 from gary.core.io.effects import Effect, StopContainer
 from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
@@ -158,7 +158,7 @@ class Rollout(Checker):
 def _tolerated_failures(state: State, service: Service, down: Sequence[Slot]) -> int:
     """Return how many of the ``down`` slots have failed to update, or 0 if those failures should stop the update."""
     update = service.rollback if service.name in state.rolled_back else service.update
-    failed = len({trial.slot for trial in state.trials if trial.stage is Stage.FAILED}.intersection(down))
+    failed = len({trial.slot for trial in state.trials if trial.stage is UpdateStage.FAILED}.intersection(down))
     if update is None:
         return 0
     slots = max(

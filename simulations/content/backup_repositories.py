@@ -20,6 +20,7 @@ from gary.core.io.backup_requests import (
     MeasureJob,
     Reading,
     ReadManifest,
+    ResticSnapshot,
     RestoreContent,
     RestoreData,
     RunCheck,
@@ -28,7 +29,6 @@ from gary.core.io.backup_requests import (
     SaveData,
     SaveDump,
     SaveManifest,
-    Snapshot,
 )
 from gary.runtime.base import Container, ContainerState
 from gary.spec.host_data import EMPTY, TREE
@@ -133,7 +133,7 @@ class BackupRepositories:
             if self._clock.now >= end_s and not found.hangs:
                 return found
 
-    def _list(self, host: Host, request: ListSnapshots) -> Steps[tuple[Snapshot, ...]]:
+    def _list(self, host: Host, request: ListSnapshots) -> Steps[tuple[ResticSnapshot, ...]]:
         access = request.access
         if request.may_create and _key(host, access) not in self.repositories:
             self.creators.append(host.name)
@@ -142,7 +142,7 @@ class BackupRepositories:
             if (present := self.repositories.setdefault(_key(host, access), created)) is not created:
                 present.error = "config or key is damaged"
         found = yield from self._use(host, access, OPEN_S)
-        return tuple(Snapshot(id, snapshot.tags, snapshot.time_s) for id, snapshot in found.snapshots.items())
+        return tuple(ResticSnapshot(id, snapshot.tags, snapshot.time_s) for id, snapshot in found.snapshots.items())
 
     def _exists(self, host: Host, request: HasRepository) -> Steps[bool]:
         if _key(host, request.access) not in self.repositories:

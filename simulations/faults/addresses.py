@@ -10,7 +10,7 @@ from typing import ClassVar
 from gary.core.access.trust.state import TrustState
 from gary.core.agent import Agent
 from gary.core.boot import boot
-from gary.core.nodes.clones.location import Location, first_record, put_location, read_location
+from gary.core.nodes.clones.location import AgentLocation, first_record, put_location, read_location
 from gary.core.nodes.clones.start_check import ROUND_S, StartCheck
 from gary.model.host_faults import HostFault
 from gary.runtime.memory import MemoryEngine
@@ -22,8 +22,8 @@ from simulations.host import Host
 from simulations.network import Endpoint
 
 
-def location_of(host: Host) -> Location:
-    return Location(host.address, host.address, f"{host.name} {host.machine}", f"{host.name} {host.boots}")
+def location_of(host: Host) -> AgentLocation:
+    return AgentLocation(host.address, host.address, f"{host.name} {host.machine}", f"{host.name} {host.boots}")
 
 
 def save_location(host: Host) -> None:

@@ -20,21 +20,93 @@ Place = tuple[str, str]
 class Moves:
     """The modules and classes that were renamed between a release and the next version, from old name to new.
 
-    A key of ``modules`` also covers its submodules. The longest matching key is used.
+    A key of ``modules`` also covers its submodules. The longest matching key is used. A key of
+    ``classes`` has the old module.
     """
 
     modules: Mapping[str, str] = field(default_factory=dict)
-    classes: Mapping[Place, Place] = field(default_factory=dict)
+    classes: Mapping[Place, str] = field(default_factory=dict)
 
     def forward(self, place: Place) -> Place:
-        return _moved(place, self.modules, self.classes)
+        return _moved(place[0], self.modules), self.classes.get(place, place[1])
 
     def back(self, place: Place) -> Place:
-        modules = {new: old for old, new in self.modules.items()}
-        return _moved(place, modules, {new: old for old, new in self.classes.items()})
+        module = _moved(place[0], {new: old for old, new in self.modules.items()})
+        names = {new: old for (where, old), new in self.classes.items() if where == module}
+        return module, names.get(place[1], place[1])
 
 
-_MOVES_AFTER: Final[Mapping[str, Moves]] = {"0.17.0": Moves()}
+def _into(old: str, new: str, modules: str) -> dict[str, str]:
+    """Return the moves of ``modules`` from the package ``old`` to the package ``new``."""
+    return {f"{old}.{module}": f"{new}.{module}" for module in modules.split()}
+
+
+_MOVES_AFTER: Final[Mapping[str, Moves]] = {
+    "0.17.0": Moves(
+        modules={
+            **_into("gary", "gary.model", "errors formats host_faults identity image_pins problem_codes"),
+            **_into("gary", "gary.model", "promotion_hints reasons roles"),
+            **_into("gary", "gary.protocol", "arguments operations"),
+            **_into("gary", "gary.text", "shell_commands"),
+            **_into("gary.cluster_socket", "gary.network.cluster_socket", "base"),
+            **_into("gary.core", "gary.core.access", "external_secrets key_access trust"),
+            **_into("gary.core", "gary.core.containers", "failure_logs orphans"),
+            **_into("gary.core", "gary.core.networks", "floating"),
+            **_into("gary.core", "gary.core.nodes", "advertising agent_restart_grace clones cluster drain_progress"),
+            **_into("gary.core", "gary.core.nodes", "host_checks losses node_profile reservations"),
+            **_into("gary.core", "gary.core.replication", "failover"),
+            **_into("gary.core", "gary.core.volumes", "data_uses known_directories moves path_search retained_data"),
+            **_into("gary.core.commands", "gary.core.commands.access", "signed_commands"),
+            **_into("gary.core.commands", "gary.core.commands.backups", "backup_members backups"),
+            **_into("gary.core.commands", "gary.core.commands.containers", "log_selection logs one_off_requests"),
+            **_into("gary.core.commands", "gary.core.commands.containers", "one_offs"),
+            **_into("gary.core.commands", "gary.core.commands.deploy", "data_choice"),
+            **_into("gary.core.commands", "gary.core.commands.nodes", "drain rebalance"),
+            **_into("gary.core.commands", "gary.core.commands.status", "stats"),
+            **_into("gary.core.commands", "gary.core.commands.volumes", "mounts"),
+            **_into("gary.core.deployments", "gary.core.deployments.networks", "https"),
+            **_into("gary.core.deployments.data", "gary.core.deployments.backups", "backup_records lineage_records"),
+            **_into("gary.core.deployments.data", "gary.core.deployments.drills", "drill_records"),
+            **_into("gary.core.deployments.data", "gary.core.deployments.replication", "ignored_directories"),
+            **_into("gary.core.deployments.data", "gary.core.deployments.replication", "replicated_groups"),
+            **_into("gary.data", "gary.volumes", "base"),
+            **_into("gary.data", "gary.volumes.replication", "snapshots"),
+            **_into("gossip", "gossip.membership", "antientropy digest directory dissemination effects inquiry joiner"),
+            **_into("gossip", "gossip.membership", "layered_dict local_health member messages outbox probe rate_limit"),
+            **_into("gossip", "gossip.membership", "roll round_trips shared_probes suspicion swim view"),
+            "gary.core.commands.access": "gary.core.commands.access.lost_access",
+            "gary.core.commands.deploy.deploy_groups": "gary.core.commands.deploy.replicated_groups",
+            "gary.core.commands.deploy.deploy_replication": "gary.core.commands.deploy.replication_check",
+            "gary.core.commands.drill": "gary.core.commands.drills",
+            "gary.core.commands.drill_data": "gary.core.commands.drills.data",
+            "gary.core.content": "gary.core.images",
+            "gary.core.content.replication": "gary.core.images.spare_copies",
+            "gary.core.deployments.data": "gary.core.deployments.volumes",
+            "gary.core.deployments.health": "gary.core.deployments.status",
+            "gary.core.stored": "gary.core.storage",
+            "gary.core.volumes": "gary.core.volumes.volume_list",
+            "gossip.membership": "gossip.membership.member_table",
+        },
+        classes={
+            ("gary.core.deployments.data.volume_locations", "Move"): "MoveOrder",
+            ("gary.core.replication.home.handover", "Move"): "RequestedHandover",
+            ("gary.core.deployments.documents.state", "Stage"): "UpdateStage",
+            ("gary.core.failover.records", "Stage"): "LiveStage",
+            ("gary.core.backups.catalog", "Role"): "SnapshotRole",
+            ("gary.core.deployments.documents.state", "Role"): "MemberRole",
+            ("gary.core.commands.data_choice.reports", "Report"): "DataReport",
+            ("gary.core.commands.drill.steps", "Report"): "DrillReport",
+            ("gary.core.replication.operations", "Operation"): "GroupOperation",
+            ("gary.core.deployments.data.volume_locations", "Home"): "HomeRecord",
+            ("gary.core.floating.holder", "Holder"): "AddressHolder",
+            ("gary.core.deployments.scheduling.handover", "Handover"): "SlotHandovers",
+            ("gary.core.io.backup_requests", "Snapshot"): "ResticSnapshot",
+            ("gary.core.replication.outbox", "Outbox"): "GroupOutbox",
+            ("gary.core.clones.location", "Location"): "AgentLocation",
+            ("gary.core.deployments.documents.document_sync", "Replication"): "DocumentSync",
+        },
+    ),
+}
 
 
 def released(version: str, place: Place) -> Place:
@@ -56,12 +128,9 @@ def _moves_since(version: str) -> list[Moves]:
     return [_MOVES_AFTER.get(later, Moves()) for later in versions[versions.index(version) :]]
 
 
-def _moved(place: Place, modules: Mapping[str, str], classes: Mapping[Place, Place]) -> Place:
-    if place in classes:
-        return classes[place]
-    module, name = place
+def _moved(module: str, modules: Mapping[str, str]) -> str:
     fitting = [key for key in modules if module == key or module.startswith(f"{key}.")]
     if not fitting:
-        return place
+        return module
     key = max(fitting, key=len)
-    return modules[key] + module.removeprefix(key), name
+    return modules[key] + module.removeprefix(key)

@@ -11,7 +11,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import DocumentMember, Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import DocumentMember, MemberRole, Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Claim, Generation, NodeId, Slot
@@ -45,7 +45,7 @@ def view(node: NodeId = A, alive: Iterable[NodeId] = NODES[:3], **fields: Any) -
 
 
 def members(*nodes: NodeId) -> dict[NodeId, DocumentMember]:
-    return {node: DocumentMember(Role.MEMBER, node) for node in nodes}
+    return {node: DocumentMember(MemberRole.MEMBER, node) for node in nodes}
 
 
 def state(*promises: Promise, specs: Mapping[Generation, Spec] | None = None, **fields: Any) -> State:

@@ -181,11 +181,11 @@ class Member:
             case Sync():
                 self.deployment.received_sync(sender, message, self.now)
             case Behind():
-                self.deployment.replication.received_behind(sender, message, self.now)
+                self.deployment.sync.received_behind(sender, message, self.now)
             case Snapshot():
                 self.deployment.received_snapshot(sender, message, self.now)
             case Acquaintance():
-                self.deployment.replication.received_acquaintance(sender, message, self.now)
+                self.deployment.sync.received_acquaintance(sender, message, self.now)
             case Dismissed():
                 self.deployment.received_dismissed(sender, message, self.now)
 
@@ -194,12 +194,12 @@ class Member:
         while self.unwritten:
             effect = self.unwritten.pop(0)
             self.disk.extend(write for write in effect.writes if isinstance(write, AppendChanges | PutSnapshot))
-            self.deployment.replication.persisted(effect.token, self.now)
+            self.deployment.sync.persisted(effect.token, self.now)
 
     def fail(self) -> None:
         """Fail all pending disk writes."""
         while self.unwritten:
-            self.deployment.replication.persist_failed(self.unwritten.pop(0).token, "no space left")
+            self.deployment.sync.persist_failed(self.unwritten.pop(0).token, "no space left")
 
     # The interface that the deployment calls
 

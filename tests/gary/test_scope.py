@@ -13,9 +13,9 @@ import pytest
 from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.access.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
-from gary.core.deployments.documents.document_sync import COMPARE_S, Replication
+from gary.core.deployments.documents.document_sync import COMPARE_S, DocumentSync
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
-from gary.core.deployments.documents.state import Role
+from gary.core.deployments.documents.state import MemberRole
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.messaging.messages import (
     Acceptance,
@@ -141,7 +141,7 @@ def test_a_member_that_left_is_sent_a_dismissal_and_no_further_changes() -> None
     members = group(A, B, C)
     members[C].deployment.departure.leave(members[C].now)
     talk(members)
-    assert members[A].document.state.members[C].role is Role.LEFT
+    assert members[A].document.state.members[C].role is MemberRole.LEFT
     members[A].write(lambda draft: draft.deploy(replace(G1, clock=9 << 16), spec(service(image="secret"))))
     members[A].flush()
     assert C not in {to for to, message in members[A].sent if isinstance(message, WITH_DOCUMENT)}
@@ -177,7 +177,7 @@ def test_a_forgotten_member_that_returns_is_dismissed_and_drops_the_document() -
         members[node].present, members[node].missing_since = [A, B], members[node].now - FORGET_AFTER_S
     later({node: members[node] for node in (A, B)}, 1.0)
     talk(members, lose=lambda message: False)
-    assert members[A].document.state.members[C].role is Role.FORGOTTEN
+    assert members[A].document.state.members[C].role is MemberRole.FORGOTTEN
     members[A].write(lambda draft: draft.deploy(replace(G1, clock=9 << 16), spec(service(image="secret"))))
     for member in members.values():
         member.present, member.missing_since = [A, B, C], member.now
@@ -193,7 +193,7 @@ def test_a_member_that_was_cut_off_and_has_forgotten_the_others_does_not_undo_th
     members[A].present = members[B].present = [A, B]
     members[C].present, members[C].missing_since = [C], members[C].now - FORGET_AFTER_S
     later({C: members[C]}, 1.0)
-    assert {members[C].document.state.members[node].role for node in (A, B)} == {Role.FORGOTTEN}
+    assert {members[C].document.state.members[node].role for node in (A, B)} == {MemberRole.FORGOTTEN}
     members[C].write(lambda draft: draft.deploy(replace(G1, clock=5000 << 16, author=C), spec(service(image="old"))))
     members[A].write(lambda draft: draft.deploy(replace(G1, clock=9000 << 16), spec(service(image="new"))))
     talk(members)
@@ -225,8 +225,8 @@ def test_a_member_that_left_but_stayed_on_alone_is_a_member_again_after_the_part
     alone.present, members[A].present, members[B].present = [C], [A, B], [A, B]
     later(members, 60.0)
     talk(members)
-    assert alone.document.state.members[C].role is Role.MEMBER
-    assert members[A].document.state.members[C].role is Role.LEFT
+    assert alone.document.state.members[C].role is MemberRole.MEMBER
+    assert members[A].document.state.members[C].role is MemberRole.LEFT
     later_spec = replace(G1, clock=9 << 16, author=C)
     alone.write(lambda draft: draft.deploy(later_spec, spec(service(image="told"))))
     for member in members.values():
@@ -236,7 +236,7 @@ def test_a_member_that_left_but_stayed_on_alone_is_a_member_again_after_the_part
         talk(members)
     assert not alone.left_deployments
     assert is_level(members)
-    assert members[A].document.state.members[C].role is Role.MEMBER
+    assert members[A].document.state.members[C].role is MemberRole.MEMBER
     assert members[A].document.state.effective == later_spec
 
 
@@ -272,7 +272,7 @@ def test_a_new_deploy_by_a_former_member_merges_only_if_the_operator_is_the_same
     effective = {member.document.state.effective for member in members.values()}
     assert (effective == {generation}) is is_same_operator
     assert bool(reset.left_deployments) is is_same_operator
-    assert members[A].document.state.members[C].role in (Role.LEFT, Role.FORGOTTEN)
+    assert members[A].document.state.members[C].role in (MemberRole.LEFT, MemberRole.FORGOTTEN)
     changes = [member.document.replica.change_count for member in members.values()]
     later(members, COMPARE_S * 1.25)
     talk(members)
@@ -364,15 +364,15 @@ def test_an_orphan_query_is_answered_only_with_a_proof_of_the_current_instance()
 def test_only_the_invited_node_can_acknowledge_the_document() -> None:
     host = group(A, B)[A]
     host.present = [A, B, C, X]
-    replication = Replication(ID, host.document, host, frozenset, host.now, is_restored=False)
+    sync = DocumentSync(ID, host.document, host, frozenset, host.now, is_restored=False)
     done: list[tuple[str, ...]] = []
-    replication.durable(host.document.replica.heads()[0], lambda: 2).then(done.append, pytest.fail)
-    replication.snapshot_sent(7, C, 1)
+    sync.durable(host.document.replica.heads()[0], lambda: 2).then(done.append, pytest.fail)
+    sync.snapshot_sent(7, C, 1)
     for id in range(10):
-        replication.received_acceptance(X, Acceptance(id, ID, (), ()))
-        replication.received_acceptance(B, Acceptance(id, ID, (), ()))
-    replication.check_waiting()
+        sync.received_acceptance(X, Acceptance(id, ID, (), ()))
+        sync.received_acceptance(B, Acceptance(id, ID, (), ()))
+    sync.check_waiting()
     assert done == []
-    replication.received_acceptance(C, Acceptance(7, ID, (), ()))
-    replication.check_waiting()
+    sync.received_acceptance(C, Acceptance(7, ID, (), ()))
+    sync.check_waiting()
     assert done == [(A, C)]

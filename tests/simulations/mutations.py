@@ -625,7 +625,7 @@ MUTATIONS = (
         check="kept writes",
         bug="a deposed home discards its data without a snapshot",
         file="gary/core/replication/group.py",
-        old="local.saved.stage is Stage.STARTING or not local.store.has_live_data",
+        old="local.saved.stage is LiveStage.STARTING or not local.store.has_live_data",
         new="local.store.has_live_data",
         scenario="home-isolated-with-heal",
     ),

@@ -23,8 +23,8 @@ PULL_TIMEOUT_S = 90.0
 class Engine(Protocol):
     """A container engine that the demo can run on.
 
-    ``runtime`` is the value of the agent's ``--runtime`` flag. ``sample`` is the Compose file in ``gary/cli/demo/samples`` to
-    deploy.
+    ``runtime`` is the value of the agent's ``--runtime`` flag. ``sample`` is the Compose file in
+    ``gary/cli/demo/samples`` to deploy.
     """
 
     runtime: str

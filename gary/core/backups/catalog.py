@@ -16,7 +16,7 @@ from enum import StrEnum
 from itertools import groupby, pairwise
 
 from gary import spec as specs
-from gary.core.io.backup_requests import Snapshot
+from gary.core.io.backup_requests import ResticSnapshot
 from gary.model.identity import DeploymentId, Slot
 from gary.spec import BackupPart, PartKind, Retention, Spec, SpecError
 from gary.spec.codec import part_from_json, part_to_json
@@ -32,7 +32,7 @@ GAP_S_MIN, GAP_S_MAX = 60 * 3600, 35 * 86_400
 _SMALL_DUMP = "small-dump="
 
 
-class Role(StrEnum):
+class SnapshotRole(StrEnum):
     FIRST_PASS = "first-pass"
     PART = "part"
     MANIFEST = "manifest"
@@ -51,7 +51,7 @@ class BackupName:
     deployment: DeploymentId
     started_s: int
 
-    def tags(self, role: Role) -> tuple[str, ...]:
+    def tags(self, role: SnapshotRole) -> tuple[str, ...]:
         named = {"app": self.application, "deployment": self.deployment, "backup": self.id, "started": self.started_s}
         return ("gary", *(f"{key}={value}" for key, value in named.items()), f"role={role}")
 
@@ -59,7 +59,7 @@ class BackupName:
         self, parts: int, size_bytes: int, date_s: int, small_dumps: Iterable[Slot] = ()
     ) -> tuple[str, ...]:
         small = (f"{_SMALL_DUMP}{slot}" for slot in small_dumps)
-        return (*self.tags(Role.MANIFEST), f"parts={parts}", f"bytes={size_bytes}", f"date={date_s}", *small)
+        return (*self.tags(SnapshotRole.MANIFEST), f"parts={parts}", f"bytes={size_bytes}", f"date={date_s}", *small)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +137,7 @@ def decode_manifest(data: bytes) -> Manifest:
     raise ValueError("its manifest is incomplete")
 
 
-def _tags(snapshot: Snapshot) -> dict[str, str]:
+def _tags(snapshot: ResticSnapshot) -> dict[str, str]:
     return {key: value for key, _, value in (tag.partition("=") for tag in snapshot.tags)}
 
 
@@ -145,7 +145,7 @@ def _number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdecimal() and len(text) < 20 else None
 
 
-def name_of(snapshot: Snapshot) -> BackupName | None:
+def name_of(snapshot: ResticSnapshot) -> BackupName | None:
     """Return the backup that a snapshot belongs to, or None if Gary did not make it."""
     match _tags(snapshot):
         case {"gary": "", "app": application, "deployment": deployment, "backup": id, "started": started} if (
@@ -155,13 +155,13 @@ def name_of(snapshot: Snapshot) -> BackupName | None:
     return None
 
 
-def _date_s(name: BackupName, manifest: Snapshot) -> int:
+def _date_s(name: BackupName, manifest: ResticSnapshot) -> int:
     """Up to Gary 0.16, a manifest has no ``date`` tag, and only restic has recorded the time on the clock."""
     known = (name.started_s, _number(_tags(manifest).get("date", "")), manifest.time_s)
     return min(time_s for time_s in known if time_s is not None)
 
 
-def _small_dumps(manifest: Snapshot) -> frozenset[Slot]:
+def _small_dumps(manifest: ResticSnapshot) -> frozenset[Slot]:
     return frozenset(tag.removeprefix(_SMALL_DUMP) for tag in manifest.tags if tag.startswith(_SMALL_DUMP))
 
 
@@ -169,27 +169,27 @@ def _is_same_deployment(one: BackupName, other: BackupName) -> bool:
     return (one.deployment, one.application) == (other.deployment, other.application)
 
 
-def ordered_last(new: BackupName, snapshots: Iterable[Snapshot]) -> BackupName:
+def ordered_last(new: BackupName, snapshots: Iterable[ResticSnapshot]) -> BackupName:
     """Return ``new`` with a ``started_s`` above those of its deployment's backups, which a document may not know."""
     later = (name.started_s + 1 for name in map(name_of, snapshots) if name and _is_same_deployment(name, new))
     return replace(new, started_s=max((new.started_s, *later)))
 
 
-def complete_backups(snapshots: Sequence[Snapshot]) -> list[CompleteBackup]:
+def complete_backups(snapshots: Sequence[ResticSnapshot]) -> list[CompleteBackup]:
     """Return the complete backups of all applications and clusters, newest first."""
-    parts = Counter(name_of(snapshot) for snapshot in snapshots if _tags(snapshot).get("role") == Role.PART)
+    parts = Counter(name_of(snapshot) for snapshot in snapshots if _tags(snapshot).get("role") == SnapshotRole.PART)
     found = [
         CompleteBackup(
             name, snapshot.id, _number(tags.get("bytes", "")) or 0, _date_s(name, snapshot), _small_dumps(snapshot)
         )
         for snapshot in snapshots
-        if (tags := _tags(snapshot)).get("role") == Role.MANIFEST and (name := name_of(snapshot)) is not None
+        if (tags := _tags(snapshot)).get("role") == SnapshotRole.MANIFEST and (name := name_of(snapshot)) is not None
         if (expected := _number(tags.get("parts", ""))) is not None and parts[name] >= expected
     ]
     return sorted(found, key=lambda backup: (backup.name.started_s, backup.name.id), reverse=True)
 
 
-def full_id(snapshots: Iterable[Snapshot], name: BackupName, short: str) -> str:
+def full_id(snapshots: Iterable[ResticSnapshot], name: BackupName, short: str) -> str:
     """Return the ID of the part of the backup ``name`` that begins with ``short``, or an empty string."""
     matching = (snapshot for snapshot in snapshots if snapshot.id.startswith(short))
     return next((snapshot.id for snapshot in matching if name_of(snapshot) == name), "")
@@ -234,7 +234,11 @@ def _plausibly_dated(dates_s: Mapping[BackupName, int]) -> list[BackupName]:
 
 
 def obsolete_snapshots(
-    snapshots: Sequence[Snapshot], latest: BackupName, date_s: int, keep: Retention, small_dumps: Iterable[Slot] = ()
+    snapshots: Sequence[ResticSnapshot],
+    latest: BackupName,
+    date_s: int,
+    keep: Retention,
+    small_dumps: Iterable[Slot] = (),
 ) -> tuple[str, ...]:
     """Return the snapshots to remove now that the backup ``latest``, dated ``date_s``, is complete.
 
@@ -257,5 +261,5 @@ def obsolete_snapshots(
         snapshot.id
         for snapshot in snapshots
         if (name := name_of(snapshot)) is not None and (is_earlier(name) or name == latest)
-        if name not in kept or _tags(snapshot).get("role") == Role.FIRST_PASS
+        if name not in kept or _tags(snapshot).get("role") == SnapshotRole.FIRST_PASS
     )

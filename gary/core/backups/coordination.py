@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from gary.core.backups import catalog
-from gary.core.backups.catalog import BackupName, Manifest, Role
+from gary.core.backups.catalog import BackupName, Manifest, SnapshotRole
 from gary.core.backups.checking import check_repository, damage_message, is_check_due
 from gary.core.backups.coverage import left_out, stopped_slots_with_data, unsaved_services
 from gary.core.backups.creation import create_repository
@@ -27,9 +27,9 @@ from gary.core.io.backup_requests import (
     ForgetSnapshots,
     HasRepository,
     ListSnapshots,
+    ResticSnapshot,
     SaveContent,
     SaveManifest,
-    Snapshot,
 )
 from gary.core.tasks import Cancelled, Future, TaskFailed
 from gary.model.identity import NodeId, Slot, service_of
@@ -190,7 +190,7 @@ class BackupRun:
         self.job.step = "saving images and uploaded files"
         for content in contents:
             await fetch_content(self._node, self._deployment, content)
-        saved = await self.job.tasks.io(SaveContent(access, self.name.tags(Role.PART), contents))
+        saved = await self.job.tasks.io(SaveContent(access, self.name.tags(SnapshotRole.PART), contents))
         self._size_bytes += saved.size_bytes
         return saved.snapshot
 
@@ -239,7 +239,7 @@ class BackupRun:
                 return saved
         raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response")
 
-    async def _finish(self, access: Access, manifest: Manifest) -> tuple[Snapshot, ...]:
+    async def _finish(self, access: Access, manifest: Manifest) -> tuple[ResticSnapshot, ...]:
         """Write the manifest, if the repository has all its parts. Return the snapshots from before that."""
         self.job.step = "writing the manifest"
         if self._deployment.state.effective != self._state.effective:
@@ -259,7 +259,7 @@ class BackupRun:
         self._manifest = manifest
         return snapshots
 
-    async def _verify(self, access: Access, snapshots: Sequence[Snapshot]) -> bool:
+    async def _verify(self, access: Access, snapshots: Sequence[ResticSnapshot]) -> bool:
         """Check the repository if that is due. Return False if the check cannot run. Damage raises ``TaskFailed``."""
         now_s = int(self._node.clock.wall_s())
         if self.is_manual or is_check_due(self._check, now_s):
@@ -273,7 +273,7 @@ class BackupRun:
             raise TaskFailed(damage_message(self._check.damage))
         return not self._warning
 
-    async def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> None:
+    async def _apply_retention(self, access: Access, snapshots: Sequence[ResticSnapshot]) -> None:
         obsolete = catalog.obsolete_snapshots(snapshots, self.name, self._date_s, self._backup.keep, self._small_dumps)
         if not obsolete:
             return

@@ -13,7 +13,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.data_requests import DataOwner
-from gary.core.replication.failover.records import Stage, name_of
+from gary.core.replication.failover.records import LiveStage, name_of
 from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.operations import COPYING, SnapshotHold
 from gary.core.tasks import TaskFailed
@@ -59,7 +59,7 @@ def are_settled(here: BackupNode, deployment: Deployment, slots: Collection[Slot
     groups = here.replicator.groups(deployment.id).values()
     is_exporting = any(group.local.spec is None and _has_data(group) for group in groups)
     return not is_exporting and all(
-        group.local.voter.is_home and group.local.saved.stage is group.local.durable.stage is Stage.READY
+        group.local.voter.is_home and group.local.saved.stage is group.local.durable.stage is LiveStage.READY
         for group in groups_with(here, deployment, slots)
     )
 

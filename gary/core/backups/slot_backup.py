@@ -10,7 +10,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gary.core.backups.catalog import BackupName, Role, path_of
+from gary.core.backups.catalog import BackupName, SnapshotRole, path_of
 from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.backups.dumps import confidential_values, small_dumps
 from gary.core.backups.job import Job
@@ -124,7 +124,7 @@ class SlotBackup:
         final = [item for item in planned if item.stopped]
         job.step = "reading the files while the services run"
         await self._save(access, [item for item in planned if not item.stopped])
-        await self._read(access, final, Role.FIRST_PASS, Reading.FIRST)
+        await self._read(access, final, SnapshotRole.FIRST_PASS, Reading.FIRST)
         if final:
             await self._save_stopped(access, backup, final)
 
@@ -155,14 +155,14 @@ class SlotBackup:
         part, hidden = BackupPart(PartKind.DUMP, slot, (slot,)), confidential_values(self._deployment.state, slot)
         try:
             saved = await self.job.tasks.io(
-                SaveDump(access, self.name.tags(Role.PART), path_of(part), running.id, command, hidden)
+                SaveDump(access, self.name.tags(SnapshotRole.PART), path_of(part), running.id, command, hidden)
             )
         except TaskFailed as error:
             raise TaskFailed(f"cannot dump {slot}: {error}") from error
         self._parts.append(replace(part, snapshot=saved.snapshot, size_bytes=saved.size_bytes))
 
     async def _read(
-        self, access: Access, planned: Sequence[PlannedPart], role: Role, reading: Reading | None = None
+        self, access: Access, planned: Sequence[PlannedPart], role: SnapshotRole, reading: Reading | None = None
     ) -> list[Saved]:
         """Save all parts at once. By default, each is read as its plan says."""
         tasks, tags, owner = self.job.tasks, self.name.tags(role), self._owner()
@@ -181,7 +181,7 @@ class SlotBackup:
         return list(dict.fromkeys((*(promise.slot for promise in state.promises_of(node)), *stopped)))
 
     async def _save(self, access: Access, planned: Sequence[PlannedPart]) -> None:
-        results = await self._read(access, planned, Role.PART)
+        results = await self._read(access, planned, SnapshotRole.PART)
         for item, saved in zip(planned, results, strict=True):
             # restic counts the holes of sparse files, but a restore needs no space for them.
             size_bytes = min(saved.size_bytes, item.data.size_bytes)

@@ -63,7 +63,7 @@ class BackupWork:
 
     @property
     def _may_act(self) -> bool:
-        here, document = self._node, self.deployment.replication
+        here, document = self._node, self.deployment.sync
         return not (here.is_on_hold or here.is_expelled) and document.is_synced and document.is_synced_with_all
 
     def advance_restore(self, source: PartSource) -> None:

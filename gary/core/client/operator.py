@@ -53,7 +53,7 @@ MapSummaries = Callable[
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class Recipient:
     """A node that claims to hold a deployment, with the data needed to encrypt a command for it."""
 
     node: NodeId
@@ -484,7 +484,7 @@ class Operator:
         return shell_command("gary grant {} {} --with-shared {}", name, self.shared_credential(name), role)
 
     def _try_holder(
-        self, holder: Holder, operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
+        self, holder: Recipient, operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
     ) -> Generator[Mapping[str, Any], None, CommandError | None]:
         """Send a signed command to ``holder`` and yield its response. Return an error worth retrying elsewhere; raise
         others.
@@ -507,7 +507,7 @@ class Operator:
             return error
         return None
 
-    def _verify_holder(self, holder: Holder, deployment: str, name: str, *, may_be_shared: bool) -> None:
+    def _verify_holder(self, holder: Recipient, deployment: str, name: str, *, may_be_shared: bool) -> None:
         """Verify that ``holder`` really has the deployment: it must return this operator's verification secret.
 
         Raises ``CommandError`` otherwise. With ``may_be_shared``, the secret may also be one that ``gary grant
@@ -535,7 +535,7 @@ class Operator:
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
     def _send(
-        self, holder: Holder, operation: Operation, deployment: str, arguments: Mapping[str, Any], wait_s: float
+        self, holder: Recipient, operation: Operation, deployment: str, arguments: Mapping[str, Any], wait_s: float
     ) -> Iterator[Mapping[str, Any]]:
         from gary.core.access.trust.envelope import BadEnvelope, sign_command
 
@@ -661,17 +661,17 @@ def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str
     }
 
 
-def _holders(found: Mapping[str, Any]) -> list[Holder]:
+def _holders(found: Mapping[str, Any]) -> list[Recipient]:
     """Parse the nodes that an agent lists as holding a deployment. Skip any whose key does not match its id."""
     from gary.core.access.trust.keys import node_id_of
 
-    holders: list[Holder] = []
+    holders: list[Recipient] = []
     for entry in found.get("holders", ()):
         match entry:
             case {"node": str(node), "key": str(key), "epoch": int(boot_epoch), "name": str(name)}:
                 public = _public(key)
                 if node_id_of(public) == node:
-                    holders.append(Holder(node, public, boot_epoch, name))
+                    holders.append(Recipient(node, public, boot_epoch, name))
     return holders
 
 

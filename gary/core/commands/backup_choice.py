@@ -20,7 +20,7 @@ from gary.core.commands.volumes.mounts.initial_contents import shown_size
 from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.backups.lineage_records import Lineage
 from gary.core.deployments.deployment import Deployment
-from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, Snapshot
+from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, ResticSnapshot
 from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup
@@ -42,7 +42,7 @@ async def read_backup(
     return chosen, await read_manifest(here, access, chosen, snapshots)
 
 
-def backups_of(application: str, snapshots: Sequence[Snapshot]) -> list[CompleteBackup]:
+def backups_of(application: str, snapshots: Sequence[ResticSnapshot]) -> list[CompleteBackup]:
     return [backup for backup in catalog.complete_backups(snapshots) if backup.name.application == application]
 
 
@@ -111,7 +111,7 @@ def summarize_backups(here: CommandedNode, backups: Iterable[CompleteBackup]) ->
 
 
 def choose_backup(
-    here: CommandedNode, snapshots: Sequence[Snapshot], access: Access, id: str, lineage: Lineage | None
+    here: CommandedNode, snapshots: Sequence[ResticSnapshot], access: Access, id: str, lineage: Lineage | None
 ) -> CompleteBackup:
     """Return the backup ``id``. Without one, return the newest, unless it is unclear which cluster's is meant."""
     name = access.application
@@ -133,7 +133,7 @@ def choose_backup(
 
 
 async def read_manifest(
-    here: CommandedNode, access: Access, chosen: CompleteBackup, snapshots: Sequence[Snapshot]
+    here: CommandedNode, access: Access, chosen: CompleteBackup, snapshots: Sequence[ResticSnapshot]
 ) -> Manifest:
     """Raises ``TaskFailed`` unless the manifest is valid, and ``snapshots`` has all its parts."""
     data = await here.tasks.io(ReadManifest(access, chosen.manifest))

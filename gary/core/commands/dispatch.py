@@ -1,4 +1,4 @@
-"""Runs each command by its row in ``gary.protocol.operations``: checks the caller and the arguments, and starts the handler."""
+"""Runs each command by its row in ``protocol.operations``: checks its caller and arguments, and starts its handler."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def module_of(handler: str) -> str:
 class Commands:
     """The command dispatcher of one node. It imports a handler on first use, so an unused one takes no memory.
 
-    Each command is a task, which is cancelled when its caller leaves or loses access (``gary.core.commands.access.lost_access``).
+    Each command is a task, which is cancelled when its caller leaves or loses access (``access.lost_access``).
     """
 
     def __init__(self, here: CommandedNode) -> None:

@@ -30,7 +30,7 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     state, names = deployment.state, _names(here, deployment)
     found = _problems(here, deployment, surveys)
     degrading, others = [each for each in found if each.degrades], [each for each in found if not each.degrades]
-    may_be_outdated = not deployment.replication.is_synced and not state.is_shared_resource
+    may_be_outdated = not deployment.sync.is_synced and not state.is_shared_resource
     awaits_replication = bool(surveys) and awaits_restart(state, here.cluster.alive)
     converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
     return {

@@ -1,6 +1,6 @@
 """Manage one deployment on one of its member nodes.
 
-``Replication`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers,
+``DocumentSync`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers,
 ``Recruitment`` finds nodes for unassigned slots, ``Inviter`` invites them, and ``Departure`` ends memberships.
 ``Deployment`` passes inputs to these and smaller parts, and combines them in ``evaluate``.
 
@@ -22,12 +22,12 @@ from gary.core.deployments.containers.replica_memory import ReplicaMemory
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import bind_stopped_slots, raise_format
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
-from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.documents.state import MemberRole, State
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
 from gary.core.deployments.networks.attachments import record_shared_endpoints, slots_to_reconnect
@@ -82,31 +82,29 @@ class Deployment:
         pending_deploy: PendingDeploy | None = None,
     ) -> None:
         self.id = id
-        self.replication = Replication(
+        self.sync = DocumentSync(
             id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
         )
-        self.data_gate = DataGate(id, here, self.replication)
-        self._findings = FindingPublisher(id, here, self.replication)
+        self.data_gate = DataGate(id, here, self.sync)
+        self._findings = FindingPublisher(id, here, self.sync)
         self._renumbering = Renumbering(id, here)
-        self._drains = Drains(id, here, self.replication, self.view, lambda: self.network_state)
-        self.recruitment = Recruitment(id, here, self._renumbering, self.replication)
-        self.slot_supervisor: SlotSupervisor = SlotSupervisor(
-            id, here, self.replication, self._drains, self._renumbering
-        )
+        self._drains = Drains(id, here, self.sync, self.view, lambda: self.network_state)
+        self.recruitment = Recruitment(id, here, self._renumbering, self.sync)
+        self.slot_supervisor: SlotSupervisor = SlotSupervisor(id, here, self.sync, self._drains, self._renumbering)
         self.handover = self.slot_supervisor.handover
         self.memory = ReplicaMemory(
-            id, here, self.replication, self.view, self.slot_supervisor.newcomers, self.slot_supervisor.starting_first
+            id, here, self.sync, self.view, self.slot_supervisor.newcomers, self.slot_supervisor.starting_first
         )
-        self.departure = Departure(id, here, self.replication, self.slot_supervisor, self.view)
-        self.inviter = Inviter(id, here, self.replication, self.departure, self.view, self.evaluate)
+        self.departure = Departure(id, here, self.sync, self.slot_supervisor, self.view)
+        self.inviter = Inviter(id, here, self.sync, self.departure, self.view, self.evaluate)
         self._node = here
         self._notices = DeployNotices(here, document.state)
         self._losses = MemberLosses(here)
         self._problems = ProblemLog(here)
-        self._deploys = AutomaticDeploys(id, here, self.replication, self.view, pending_deploy)
-        self._retained_data = RetainedDataReport(id, here, self.replication, self.view)
+        self._deploys = AutomaticDeploys(id, here, self.sync, self.view, pending_deploy)
+        self._retained_data = RetainedDataReport(id, here, self.sync, self.view)
         self._network_state = NetworkState()
-        self._stop_order = StopOrder(id, here, self.replication, self.slot_supervisor)
+        self._stop_order = StopOrder(id, here, self.sync, self.slot_supervisor)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
@@ -119,7 +117,7 @@ class Deployment:
 
     @property
     def document(self) -> Document:
-        return self.replication.document
+        return self.sync.document
 
     @property
     def state(self) -> State:
@@ -136,7 +134,7 @@ class Deployment:
     @property
     def unwritten(self) -> int:
         """The number of writes that are not on disk yet. The simulator reads this name in released versions too."""
-        return self.replication.unwritten
+        return self.sync.unwritten
 
     @property
     def local_state(self) -> State:
@@ -165,7 +163,7 @@ class Deployment:
 
         Return the hash of the change, or empty bytes if nothing changed.
         """
-        return self.replication.write(draft, now, after)
+        return self.sync.write(draft, now, after)
 
     # Messages about the document
 
@@ -175,7 +173,7 @@ class Deployment:
         A write that fails or hangs becomes a fault of the host, and that causes an evaluation too.
         """
         may_wait = self._node.burst_factor > 1 and not self._node.conditions.faults
-        if not self.replication.received_sync(sender, sync, now):
+        if not self.sync.received_sync(sender, sync, now):
             return
         if may_wait and self.unwritten:
             self._pass_on_news()
@@ -183,11 +181,11 @@ class Deployment:
             self.evaluate_soon(now)
 
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
-        if self.replication.received_snapshot(sender, message, now):
+        if self.sync.received_snapshot(sender, message, now):
             self.evaluate(now)
 
     def received_dismissed(self, sender: NodeId, message: Dismissed, now: float) -> None:
-        if self.replication.received_dismissed(sender, message):
+        if self.sync.received_dismissed(sender, message):
             self._drop_document()
         else:
             self.evaluate(now)
@@ -200,7 +198,7 @@ class Deployment:
         """
         own = sorted({generation.instance for generation in self.state.specs})
         removed = [instance for instance in own if digest(instance) in message.digests]
-        if not self.replication.is_peer(sender):
+        if not self.sync.is_peer(sender):
             is_named, here = sender in self.state.members, self._node.node
             known = [
                 instance
@@ -208,7 +206,7 @@ class Deployment:
                 if not is_named and proof_of_instance(instance, sender, here) in message.proofs
             ]
             if not known:
-                self.replication.refuse(sender, now)
+                self.sync.refuse(sender, now)
                 return
             removed = known
         self.remove(removed, now)
@@ -228,15 +226,15 @@ class Deployment:
 
     def received_without(self, sender: NodeId, message: Without, now: float) -> None:
         self.inviter.consider_resending(sender, now, has_left=message.has_left)
-        if not self.replication.is_synced_with_all:
+        if not self.sync.is_synced_with_all:
             self.evaluate(now)
 
     # Messages about slots
 
     def received_invitation(self, sender: NodeId, invitation: Invitation, now: float) -> None:
         """Accept the offered slots that this node can run, record them, and reply once the record is on disk."""
-        if not self.replication.is_peer(sender):
-            self.replication.refuse(sender, now)
+        if not self.sync.is_peer(sender):
+            self.sync.refuse(sender, now)
             self.evaluate(now)
             return
         state, view, draft = self.state, self.view(), self.document.draft()
@@ -244,7 +242,7 @@ class Deployment:
         declined: list[tuple[Slot, str]] = []
         room = self._node.advertising.room()
         membership = state.members.get(self._node.node)
-        if membership is None or membership.role is not Role.MEMBER:
+        if membership is None or membership.role is not MemberRole.MEMBER:
             draft.stay(sender)
         self._retained_data.record(draft)
         for slot in invitation.slots:
@@ -259,13 +257,13 @@ class Deployment:
         self.departure.cancel()
         self.write(draft, now, lambda at: self._node.outbox.send(sender, answer))
         if invitation.snapshot and any(uses_data(state, slot) for slot in accepted):
-            self.replication.ask_all(now)
+            self.sync.ask_all(now)
         self._node.advertising.publish_soon()
         self.evaluate(now)
 
     def received_acceptance(self, sender: NodeId, answer: Acceptance, now: float) -> None:
         self.recruitment.received_acceptance(sender, answer)
-        self.replication.received_acceptance(sender, answer)
+        self.sync.received_acceptance(sender, answer)
         self.evaluate(now)
 
     # Changes on this host and in the cluster
@@ -286,7 +284,7 @@ class Deployment:
         A member that joins or comes back is asked for its changes.
         """
         if change is NodeChange.CAME:
-            self.replication.node_came(node, now)
+            self.sync.node_came(node, now)
         self._losses.member_changed(self.state, node, change)
         may_help = change is not NodeChange.WENT and self.recruitment.end_backoff()
         if change is NodeChange.CAPACITY:
@@ -300,8 +298,8 @@ class Deployment:
 
     def persisted(self, token: int, now: float) -> None:
         """Handle the completion of a disk write."""
-        is_own = self.replication.is_writing_own
-        if self.replication.persisted(token, now) and (is_own or not self.defer_news()):
+        is_own = self.sync.is_writing_own
+        if self.sync.persisted(token, now) and (is_own or not self.defer_news()):
             self._node.evaluate(self.id)
 
     def alarm(self, token: int, now: float) -> None:
@@ -315,7 +313,7 @@ class Deployment:
 
     def schedule_sync(self, now: float) -> None:
         """Sync with other members if that is due, and set the alarm for the next sync or evaluation."""
-        self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
+        self._set_alarm(min(self.sync.compare_if_due(now), self._evaluate_at), now)
 
     # Deciding
 
@@ -331,7 +329,7 @@ class Deployment:
 
     def _pass_on_news(self) -> None:
         here = self._node
-        self.replication.check_waiting()
+        self.sync.check_waiting()
         here.networks.look_soon(self.id)
         here.addresses.look_soon(self.id)
         if here.node in self.state.group_nodes:
@@ -349,14 +347,14 @@ class Deployment:
     def _raise_format(self, now: float) -> None:
         if self.state.format < FLOOR:
             raise_format(self.state, draft := self.document.draft())
-            self.replication.write(draft, now)
+            self.sync.write(draft, now)
 
     def _record_anonymous_volumes(self, now: float) -> None:
         """This is a change of its own, because the promises that follow depend on it."""
-        if self.data_gate.has_anonymous_volumes and self.replication.is_synced and not self._node.is_expelled:
+        if self.data_gate.has_anonymous_volumes and self.sync.is_synced and not self._node.is_expelled:
             self.data_gate.writes.record(self.state, draft := self.document.draft())
             if draft:
-                self.replication.write(draft, now)
+                self.sync.write(draft, now)
 
     def _revoke_banned_keys(self, now: float) -> None:
         """Record the revocation in the document too, so that the key's proofs end."""
@@ -366,7 +364,7 @@ class Deployment:
             for (instance, key), grant in state.grants.items():
                 if key in banned and grant.is_granted:
                     draft.revoke(instance, key, grant.role)
-            self.replication.write(draft, now)
+            self.sync.write(draft, now)
 
     def evaluate(self, now: float) -> None:
         """Reconcile the deployment: read its whole state again, and do all the work that is due."""
@@ -375,11 +373,11 @@ class Deployment:
         wake_up = WakeUp(now + EVALUATION_INTERVAL_S * self._node.idle_factor)
         state = self.state
         self._notices.consider(self.document)
-        compare_at = self.replication.compare_if_due(now)
+        compare_at = self.sync.compare_if_due(now)
         self.slot_supervisor.one_offs.advance(state, now, wake_up)
         if state.is_removed:
             self._finish_removal(now, wake_up)
-        elif self.replication.is_leaving or self.departure.is_gone(state):
+        elif self.sync.is_leaving or self.departure.is_gone(state):
             self.departure.leave(now)
             if self.departure.finish(now):
                 self._drop_document()
@@ -398,8 +396,8 @@ class Deployment:
             self.memory.follow_containers()
             if self._deploys.roll_back(now):
                 wake_up.by(now)
-            self.replication.consider_next_epoch(live_members(state, self.view()), now)
-        self.replication.check_waiting()
+            self.sync.consider_next_epoch(live_members(state, self.view()), now)
+        self.sync.check_waiting()
         promises = len(self.state.promises)
         self._evaluations.pause(promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else 0.0)
         self._news.pause(pause_for_peers_s(len(self.state.holders)))
@@ -425,14 +423,14 @@ class Deployment:
         """Write this node's changes, invite nodes for unassigned slots, then start and stop containers."""
         self.slot_supervisor.follow_leases(state, wake_up)
         view, draft, containers = self.view(), self.document.draft(), self.slot_supervisor.containers()
-        self.replication.check_synced(now, wake_up)
-        self.replication.check_synced_with_all(now, wake_up)
+        self.sync.check_synced(now, wake_up)
+        self.sync.check_synced_with_all(now, wake_up)
         self.departure.record_membership(state, draft)
         self._record_promises(state, view, containers, draft, now, wake_up)
-        if state.is_shared_resource and self.replication.is_synced:
+        if state.is_shared_resource and self.sync.is_synced:
             record_shared_endpoints(self.id, self._node, state, draft)
         self.departure.forget_lost_members(state, view, draft, now)
-        if state.early_claims and self.replication.is_synced_with_all:
+        if state.early_claims and self.sync.is_synced_with_all:
             bind_stopped_slots(state, view, draft)
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
@@ -441,7 +439,7 @@ class Deployment:
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
         self.slot_supervisor.operate(self.view(), containers, now, wake_up)
-        if state.stopped_services and self.replication.is_synced:
+        if state.stopped_services and self.sync.is_synced:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
@@ -458,9 +456,9 @@ class Deployment:
             return ()
         from gary.core.deployments.containers.take_over import TakeOverSteps, unclaimed_slots
 
-        steps = supervisor.take_over or TakeOverSteps(self.id, self._node, self.replication, self.evaluate)
+        steps = supervisor.take_over or TakeOverSteps(self.id, self._node, self.sync, self.evaluate)
         supervisor.take_over = steps
-        if not self.replication.is_synced:  # The application may have been removed meanwhile.
+        if not self.sync.is_synced:  # The application may have been removed meanwhile.
             return ()
         steps.advance(state.take_over, containers, draft, now, wake_up)
         return unclaimed_slots(state, view, state.take_over) if steps.has_volumes else ()
@@ -471,7 +469,7 @@ class Deployment:
         self.slot_supervisor.observe_containers(state, containers, now, wake_up)
         self.handover.observe_exits(state, self._node.engines.exited(self.id))
         self.handover.reconnecting = slots_to_reconnect(self.id, self._node, state, containers)
-        if self.replication.is_synced:
+        if self.sync.is_synced:
             waiting = self._stop_order.waiting(now, wake_up)
             self.slot_supervisor.update_promises(state, view, containers, waiting, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
@@ -482,7 +480,7 @@ class Deployment:
         self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float
     ) -> None:
         local = self.slot_supervisor.one_offs.local_state(state)
-        if local.networks and self.replication.is_synced:
+        if local.networks and self.sync.is_synced:
             self._renumbering.claim(local, view, promised, self.slot_supervisor.slots_here(local), draft, now)
 
     # Removal
@@ -495,9 +493,9 @@ class Deployment:
         self._stop_order.report_exits(now)
         state = self.state
         self._is_emptied = self.slot_supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
-        self.replication.end_waiting()
+        self.sync.end_waiting()
         nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
-        if nothing_is_left and not self.replication.unwritten:
+        if nothing_is_left and not self.sync.unwritten:
             if state.drill is not None and not self._node.backups.delete_drill_data(self.id):
                 return
             self._is_dropped = True

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from gary.core.deployments.documents.state import Stage, State
+from gary.core.deployments.documents.state import State, UpdateStage
 from gary.core.deployments.generations.history import rollback_targets
 from gary.core.deployments.replication.replicated_groups import held_services, replicated_groups
 from gary.core.deployments.scheduling.assignment import is_dispensable, resilience, staying_members
@@ -133,7 +133,7 @@ def retained(state: State) -> tuple[Artifact, ...]:
         *rollback_targets(state),
         next((generation for generation in living if artifacts_of(state.specs[generation]) != present), None),
         *(promise.generation for promises in state.active_promises.values() for promise in promises),
-        *(trial.before for trial in state.last_update_statuses.values() if trial.stage is not Stage.OVER),
+        *(trial.before for trial in state.last_update_statuses.values() if trial.stage is not UpdateStage.OVER),
     }
     return tuple(
         dict.fromkeys(

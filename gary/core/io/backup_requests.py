@@ -30,7 +30,7 @@ class Access:
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class ResticSnapshot:
     """A restic snapshot, with its full ID. ``time_s``: the Unix time on the host that made it."""
 
     id: str
@@ -60,7 +60,7 @@ class Reading(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
+class ListSnapshots(IoRequest[tuple[ResticSnapshot, ...]]):
     """Request to list Gary's snapshots. With ``may_create``, the repository is created if restic finds none."""
 
     access: Access

@@ -236,7 +236,7 @@ class More:
 
 @dataclass(frozen=True, slots=True)
 class CertificateExchange:
-    """Message with a node's request for a new certificate, or the response; see ``gary.core.access.trust.join_request``."""
+    """Message with a node's request for a new certificate, or the response; see ``access.trust.join_request``."""
 
     body: bytes
 

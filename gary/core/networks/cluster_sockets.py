@@ -106,7 +106,7 @@ class ClusterSockets:
         part, networks = parts[socket.deployment], []
         for key in networks_of(service):
             id, name = (part.shares[key].network, DEFAULT_NETWORK) if key in part.shares else (socket.deployment, key)
-            if name not in parts[id].state.allocation.ranges or not self._deployments[id].replication.is_synced:
+            if name not in parts[id].state.allocation.ranges or not self._deployments[id].sync.is_synced:
                 return
             networks.append(ProxyNetwork(key, name, parts[id].state, parts[id].view))
         containers = (

@@ -329,7 +329,7 @@ class Networking:
         """
         if self._has_applied or not self._cluster.is_starting(self._clock.now, STARTUP_WAIT_S):
             return False
-        if not all(deployment.replication.is_synced for deployment in self._deployments.values()):
+        if not all(deployment.sync.is_synced for deployment in self._deployments.values()):
             return True
         return any(self._cluster.profile(node) is None for node in self._subnets())
 

@@ -198,7 +198,7 @@ class StorageChecks:
             self._next_check.schedule()
 
     def _check(self) -> None:
-        documents = [deployment.replication for deployment in self._deployments.values()]
+        documents = [deployment.sync for deployment in self._deployments.values()]
         if error := self._hang or self._queue.failure or next((each.failure for each in documents if each.failure), ""):
             self._resyncs_left = RESYNC_CHECKS_MAX
         elif self._resyncs_left and (behind := [each for each in documents if not each.is_confirmed]):

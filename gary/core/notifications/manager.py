@@ -238,7 +238,7 @@ class NotificationManager:
         """Whether this node's document can be trusted. A node that cannot save it does not sync it."""
         here = self._node
         is_stuck = here.node in here.cluster.faults and here.node in deployment.view().unwritable
-        return deployment.replication.is_synced and not is_stuck and not here.is_on_hold
+        return deployment.sync.is_synced and not is_stuck and not here.is_on_hold
 
     def _can_judge(self, subject: Subject, gone: frozenset[NodeId]) -> bool:
         """Whether this node would have an alert for ``subject`` if the problem still existed."""

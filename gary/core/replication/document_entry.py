@@ -17,7 +17,7 @@ from gary.core.deployments.replication.group_homes import (
 from gary.core.deployments.replication.replicated_groups import GroupSpec, can_continue, stored_sources
 from gary.core.deployments.volumes.data_moves import as_paused
 from gary.core.replication.failover.protocol import without_minimum
-from gary.core.replication.failover.records import GroupEntry, Stage, Takeover
+from gary.core.replication.failover.records import GroupEntry, LiveStage, Takeover
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId, index_of
 
@@ -47,7 +47,7 @@ def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None 
     entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)), has_no_others, takeover)
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
-        if group.saved.stage is Stage.IMPORTING:
+        if group.saved.stage is LiveStage.IMPORTING:
             _pause_slots(group, draft)
     if draft:
         deployment.write(draft, group.now)

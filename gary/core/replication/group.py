@@ -37,7 +37,15 @@ from gary.core.replication.failover.protocol import (
     step_down,
     vote,
 )
-from gary.core.replication.failover.records import Intent, Kind, Report, Snapshot, Stage, decode_report, repeat_report
+from gary.core.replication.failover.records import (
+    Intent,
+    Kind,
+    LiveStage,
+    Report,
+    Snapshot,
+    decode_report,
+    repeat_report,
+)
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.holder.holder import Holder
 from gary.core.replication.home.home import Home
@@ -259,7 +267,7 @@ class Group:
             self.lease.close()
         if local.store.contents is None or local.store.is_busy or not local.has_stopped():
             return
-        if local.saved.stage is Stage.STARTING or not local.store.has_live_data:
+        if local.saved.stage is LiveStage.STARTING or not local.store.has_live_data:
             stepped_down(None)  # The services have written nothing that a snapshot lacks.
         elif (may_have_written := self._last_writes.may_exist()) is False:
             stepped_down(None)
@@ -362,7 +370,7 @@ class Group:
             return MissingContent(failure)
         if local.store.contents is None or local.durable.voter.live is None:
             return MissingContent("opening its replicated storage")
-        if not local.deployment.replication.is_synced_with_all or not is_replicating(local.state, local.id):
+        if not local.deployment.sync.is_synced_with_all or not is_replicating(local.state, local.id):
             return MissingContent("checking that no other node has taken over its data")
         if one_off_addresses is None and (reason := self.home.versions.reason_to_wait(slot)):
             return MissingContent(reason)
@@ -430,7 +438,7 @@ class Group:
     def shut_down(self) -> None:
         """Stop the services and send a final snapshot, because the host or its agent is shutting down."""
         # A node that is still taking over has no writes to send. One that is restoring a snapshot will have.
-        if self.local.voter.is_home and (self.local.saved.stage is Stage.READY or self.home.is_operating):
+        if self.local.voter.is_home and (self.local.saved.stage is LiveStage.READY or self.home.is_operating):
             self.home.begin_shutdown()
 
     @property

@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True, kw_only=True)
-class Operation:
+class GroupOperation:
     """``step``: what happens now, for progress lines. ``error``: why it has failed, once ``is_over``."""
 
     began_at: float
@@ -41,7 +41,7 @@ class Phase(IntEnum):
     """The home has done something that it cannot take back."""
 
 
-class HomeOperation(Operation, ABC):
+class HomeOperation(GroupOperation, ABC):
     """A handover or a restore. The home advances one at a time.
 
     Two rules make its result agree with the data. Once it has ended, it changes nothing. Once it is committed, it
@@ -81,14 +81,14 @@ class HomeOperation(Operation, ABC):
 
 
 @dataclass(slots=True, kw_only=True)
-class Promotion(Operation):
+class Promotion(GroupOperation):
     """Makes this node the home, starting from the newest copy that it can reach."""
 
     is_forced: bool
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class SnapshotHold(Operation):
+class SnapshotHold(GroupOperation):
     """Takes a new snapshot, and protects it from thinning until the hold has ended."""
 
     position: Position | None = None

@@ -17,7 +17,7 @@ DOWN_REPEAT_S = 7.5
 """How often a request is repeated to a node that gossip has declared dead."""
 
 
-class Outbox:
+class GroupOutbox:
     """Keeps the newest message of each kind for each node.
 
     ``intent`` and ``scrub_passed``: see ``Report``. ``only_puller``: the target of a move that has stopped the

@@ -45,17 +45,17 @@ from gary.core.replication.failover.protocol import (
 from gary.core.replication.failover.records import (
     Intent,
     Kind,
+    LiveStage,
     Report,
     SavedGroup,
     Snapshot,
-    Stage,
     encode_saved,
     note_of,
 )
 from gary.core.replication.failover.vote_wait import VoteWait
 from gary.core.replication.fitness import SelfReport, fitness_of, port_conflict
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.outbox import Outbox
+from gary.core.replication.outbox import GroupOutbox
 from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
@@ -100,7 +100,7 @@ class Participant:
         self.writes = WriteChecks(self)
         self.starts = StartFailures(self)
         self.batches = batches
-        self.outbox = Outbox(here, saved.store, batches)
+        self.outbox = GroupOutbox(here, saved.store, batches)
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait = VoteWait(here.node, here.clock.now, has_booted=self.has_booted)
@@ -210,7 +210,7 @@ class Participant:
         if self.is_dropped:
             return False
         if self.voter.live is not None:
-            return self.spec is None or self.saved.stage is Stage.IMPORTING or self.store.running is ExportData
+            return self.spec is None or self.saved.stage is LiveStage.IMPORTING or self.store.running is ExportData
         is_new = self.spec is not None and not is_replicating(self.state, self.id)
         return is_new and any(promise.slot in self.slots for promise in self.state.promises_of(self.here.node))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.deployments.documents.state import Home
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     DiscardLiveData,
@@ -22,7 +22,7 @@ from gary.core.io.snapshot_requests import (
 )
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import Position, force
-from gary.core.replication.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
+from gary.core.replication.failover.records import LiveStage, SavedGroup, Snapshot, name_of, note_of
 from gary.core.replication.manager import ReplicationManager
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.store.local_store import readable_snapshots
@@ -50,7 +50,7 @@ class RemovedGroup:
     @property
     def has_live_data(self) -> bool:
         """Whether the store has data that may be newer than its snapshots."""
-        return self._contents.has_live_data and self.saved.stage not in (Stage.STARTING, Stage.RELEASED)
+        return self._contents.has_live_data and self.saved.stage not in (LiveStage.STARTING, LiveStage.RELEASED)
 
     @property
     def newest(self) -> Snapshot | None:
@@ -62,7 +62,7 @@ class RemovedGroup:
         named = (name.removeprefix(prefix) for name in owned if name.startswith(prefix))
         return {self.saved.store.name, *(self.saved.slots or named)}
 
-    def owned(self, homes: Sequence[Home]) -> frozenset[str]:
+    def owned(self, homes: Sequence[HomeRecord]) -> frozenset[str]:
         """Return what the export may replace. For a store of Gary 0.14, only the retained ``homes`` tell."""
         if self.saved.owned:
             return frozenset(self.saved.owned)
@@ -90,7 +90,7 @@ class RemovedGroup:
         """
         tasks, store, renamed = self._node.tasks, self.saved.store, []
         if self.saved.voter.is_home:
-            if self.saved.stage is Stage.STARTING and self.saved.start_from is not None:
+            if self.saved.stage is LiveStage.STARTING and self.saved.start_from is not None:
                 self._update(await tasks.io(StartFromSnapshot(store, name_of(self.saved.start_from))))
                 await self.save(stages.note_prepared(self.saved, self.saved.versions))
             if self._contents.has_live_data:  # An import that had not finished has left the ordinary data in place.
@@ -100,7 +100,7 @@ class RemovedGroup:
                 replaced = (each for each in await self.exported() if each.mount in before)
                 renamed = [name for each in replaced for name in each.earlier if name not in before[each.mount]]
             await self.save(stages.note_exported(self.saved))
-        if self.saved.stage is Stage.RELEASED:
+        if self.saved.stage is LiveStage.RELEASED:
             await tasks.io(DiscardLiveData(store))
             await self.save(stages.note_discarded(self.saved))
         return renamed

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from gary.core.io.snapshot_requests import ScrubSnapshot
 from gary.core.replication.failover.protocol import Position
-from gary.core.replication.failover.records import Kind, Stage, name_of
+from gary.core.replication.failover.records import Kind, LiveStage, name_of
 from gary.core.replication.home.restores import SnapshotRestore
 from gary.core.replication.participant import Participant
 from gary.volumes.replication.snapshots import ScrubCursor, ScrubStep, StoreContents
@@ -63,7 +63,9 @@ class Scrubs:
         elif store.contents is None or store.newest is None:
             self._cursor, self._asked = None, 0
             store.forget_failure(ScrubSnapshot)
-        elif group.saved.stage in (Stage.NONE, Stage.READY) and not (group.voter.is_home and group.outbox.only_puller):
+        elif group.saved.stage in (LiveStage.NONE, LiveStage.READY) and not (
+            group.voter.is_home and group.outbox.only_puller
+        ):
             self._check_newest(store.contents, store.newest)
 
     def _check_newest(self, contents: StoreContents, newest: Position) -> None:

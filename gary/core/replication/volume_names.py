@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.data_requests import DataOwner, GroupNames, KeepVolumeNames, NameEvent
-from gary.core.replication.failover.records import SavedGroup, Stage
+from gary.core.replication.failover.records import LiveStage, SavedGroup
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.model.identity import DeploymentId
 from gary.volumes.base import DataKind, DataMount
@@ -63,9 +63,9 @@ def _of_group(group: Group) -> GroupNames:
 
 def _has_current_data(group: Group) -> bool:
     local = group.local
-    is_ready = local.saved.stage is local.durable.stage is Stage.READY and local.store.has_live_data
+    is_ready = local.saved.stage is local.durable.stage is LiveStage.READY and local.store.has_live_data
     has_lease = not local.saved.is_fenced or group.lease.is_held
-    may_be_replaced = not local.deployment.replication.is_synced_with_all or bool(group.home.awaited_owners)
+    may_be_replaced = not local.deployment.sync.is_synced_with_all or bool(group.home.awaited_owners)
     return local.voter.is_home and is_ready and has_lease and not may_be_replaced
 
 

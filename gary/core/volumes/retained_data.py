@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import astuple, replace
 
-from gary.core.deployments.documents.state import Home
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.storage.stored_records import drop_homes, put_homes, read_homes
 from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import Write
@@ -27,7 +27,7 @@ class RetainedData:
     """
 
     def __init__(self, records: Mapping[str, bytes]) -> None:
-        self._homes = {id: tuple(Home(*fields) for fields in homes) for id, homes in read_homes(records).items()}
+        self._homes = {id: tuple(HomeRecord(*fields) for fields in homes) for id, homes in read_homes(records).items()}
         self._advertised_by: dict[NodeId, frozenset[DeploymentId]] = {}
         """The deployments for which each peer advertises leftover volumes itself."""
         self._update_deployments()
@@ -36,13 +36,13 @@ class RetainedData:
         found = (id for id, homes in self._homes.items() if any(self._should_advertise(id, home) for home in homes))
         self.deployments = tuple(sorted(found))
 
-    def _should_advertise(self, deployment: DeploymentId, home: Home) -> bool:
+    def _should_advertise(self, deployment: DeploymentId, home: HomeRecord) -> bool:
         return home.node == "" or deployment not in self._advertised_by.get(home.node, ())
 
-    def of(self, deployment: DeploymentId) -> tuple[Home, ...]:
+    def of(self, deployment: DeploymentId) -> tuple[HomeRecord, ...]:
         return self._homes.get(deployment, ())
 
-    def remember(self, deployment: DeploymentId, homes: Iterable[Home]) -> list[Write]:
+    def remember(self, deployment: DeploymentId, homes: Iterable[HomeRecord]) -> list[Write]:
         """Store a deployment's volume locations before its document is dropped. Return the disk writes."""
         kept = tuple(homes)
         if not kept:
@@ -57,7 +57,7 @@ class RetainedData:
         The name of a slot stands for all its anonymous volumes.
         """
 
-        def without(home: Home) -> Home:
+        def without(home: HomeRecord) -> HomeRecord:
             is_adopted = home.is_adopted and home.slot not in volumes
             return replace(home, sources=tuple(set(home.sources) - set(volumes)), is_adopted=is_adopted)
 

@@ -1,4 +1,4 @@
-"""The certificate issuer: a child process that creates X.509 certificates (``python -m gary.daemon.access.certificates``).
+"""The certificate issuer: a child process that creates X.509 certificates.
 
 Certificates are needed only when a cluster is created, a node joins, or the root CA is rotated. The ``cryptography``
 library uses more memory than all other trust code together, so it is loaded in a child process that exits when idle.

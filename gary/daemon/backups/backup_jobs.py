@@ -30,6 +30,7 @@ from gary.core.io.backup_requests import (
     MeasureJob,
     Reading,
     ReadManifest,
+    ResticSnapshot,
     RestoreContent,
     RestoreData,
     RunCheck,
@@ -38,7 +39,6 @@ from gary.core.io.backup_requests import (
     SaveData,
     SaveDump,
     SaveManifest,
-    Snapshot,
 )
 from gary.core.io.io_requests import IoFailure
 from gary.daemon.io_failures import fails_with
@@ -55,7 +55,7 @@ from gary.volumes import paths
 from gary.volumes.errors import DataError
 from gary.volumes.sandbox import Bind
 from gary.volumes.sandbox_check import check_copying
-from gary.volumes.staging import Stage, remove_tree
+from gary.volumes.staging import StagedMount, remove_tree
 
 PROCESSES_PER_JOB: Final = 4
 STOPPED_LOCK_WAIT_S: Final = 30.0
@@ -138,11 +138,11 @@ class BackupJobs:
         return IoFailure("the job has ended") if task.cancelled() else task.result()
 
     @_in_job
-    async def list_snapshots(self, job: _Job, restic: Restic, request: ListSnapshots) -> tuple[Snapshot, ...]:
+    async def list_snapshots(self, job: _Job, restic: Restic, request: ListSnapshots) -> tuple[ResticSnapshot, ...]:
         if request.may_create and not await restic.exists():
             await restic.create()
             return ()
-        return tuple(Snapshot(*entry) for entry in await restic.snapshots("gary"))
+        return tuple(ResticSnapshot(*entry) for entry in await restic.snapshots("gary"))
 
     @_in_job
     async def has_repository(self, job: _Job, restic: Restic, request: HasRepository) -> bool:
@@ -288,7 +288,7 @@ class BackupJobs:
         except DataError as error:
             raise DataError(f"cannot save {mount}: {error}") from error
 
-    async def _fill(self, job: _Job, restic: Restic, stage: Stage, snapshot: str, path: str) -> None:
+    async def _fill(self, job: _Job, restic: Restic, stage: StagedMount, snapshot: str, path: str) -> None:
         async with job.turns:
             if await asyncio.to_thread(paths.status, stage.data) is not None:
                 await remove_tree(stage.data)  # restic 0.14 cannot replace a symbolic link.

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.config import AgentConfig, advertised_address
-from gary.core.nodes.clones.location import Location, LocationRecord
+from gary.core.nodes.clones.location import AgentLocation, LocationRecord
 from gary.model.errors import ConfigError, ConfigProblem
 from gary.network.floating.host_addresses import host_addresses
 from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, IPV6_ADDRESSES_AND_ROUTES, KernelEvents, subscribe
@@ -25,7 +25,7 @@ SETTLE_S: Final = 0.3
 _GET_HARDWARE_ADDRESS: Final = 0x8927  # SIOCGIFHWADDR
 
 
-def locate(config: AgentConfig, boot_id: str) -> Location:
+def locate(config: AgentConfig, boot_id: str) -> AgentLocation:
     """Return where the agent is now. Raises ``ConfigError`` if the host has no address to advertise."""
     advertised = advertised_address(config)
     host = split_address(advertised)[0]
@@ -34,7 +34,7 @@ def locate(config: AgentConfig, boot_id: str) -> Location:
         reason = f"cannot determine this host's address: {host} is an application's floating address"
         raise ConfigError([ConfigProblem("--advertise", reason)])
     local = _local_address(config)
-    return Location(advertised, local, _machine(is_ipv6=local.startswith("[")), boot_id)
+    return AgentLocation(advertised, local, _machine(is_ipv6=local.startswith("[")), boot_id)
 
 
 def _local_address(config: AgentConfig) -> str:

@@ -17,7 +17,7 @@ from gary.config import AgentConfig
 from gary.core.access.trust.state import TrustState
 from gary.core.boot import Boot, boot
 from gary.core.nodes.clones.location import (
-    Location,
+    AgentLocation,
     LocationRecord,
     first_record,
     needs_check,
@@ -54,7 +54,7 @@ class IdentityCheck:
         stored: Stored,
         transport: TransportFactory,
         runtimes: Callable[[], Mapping[str, ContainerRuntime]],
-        here: Location,
+        here: AgentLocation,
     ) -> None:
         self._config, self._storage, self._make_transport, self._runtimes = config, storage, transport, runtimes
         self._stored, self._here = stored, here

@@ -23,7 +23,18 @@ from gary.text.host_and_port import split_address
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.errors import TransferFailed
 from gary.transfer.images.blob_store import Store
-from gary.transfer.ipc import Admit, DropSnapshot, EndCopy, Get, PullData, ReceiveSnapshot, Report, Revoke, Setup, Sweep
+from gary.transfer.ipc import (
+    Admit,
+    DropSnapshot,
+    EndCopy,
+    Get,
+    PullData,
+    ReceiveSnapshot,
+    Revoke,
+    Setup,
+    Sweep,
+    WorkerReport,
+)
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0
@@ -110,7 +121,7 @@ class ContentCache:
         """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""
         await self._run(Get(request.deployment, request.content, request.sources, request.loads))
 
-    async def ask_worker(self, worker_request: Admit | PullData | ReceiveSnapshot) -> Report:
+    async def ask_worker(self, worker_request: Admit | PullData | ReceiveSnapshot) -> WorkerReport:
         """Have the transfer worker execute a request that does not touch the store: for data, or for a container."""
         async with self._store_lock:
             report = await self.worker.send(worker_request)

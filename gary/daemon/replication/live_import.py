@@ -36,7 +36,7 @@ from gary.volumes.base import DataKind, DataMount, FoundData
 from gary.volumes.errors import DataError
 from gary.volumes.replication.live_data import Entry, LiveData, Origin, covers
 from gary.volumes.sandbox_check import check_copying
-from gary.volumes.staging import Copy, CopyRecords, Stage, short_hash
+from gary.volumes.staging import Copy, CopyRecords, StagedMount, short_hash
 from gary.volumes.usage import measure
 
 _log = logging.getLogger("gary")
@@ -50,7 +50,7 @@ class Original:
     """
 
     copy: Copy
-    stage: Stage
+    stage: StagedMount
     is_vacant: bool
     placed_by: str | None
 
@@ -294,7 +294,7 @@ def _check_exportable(locator: DataLocator, owner: DataOwner, owned: Collection[
     )
 
 
-def _check_local(owner: DataOwner, stage: Stage) -> None:
+def _check_local(owner: DataOwner, stage: StagedMount) -> None:
     """Raise for a path on network storage that the file has not included. The deploy may not have reached this host."""
     included = {host_path_of(m) for s in owner.services.values() for m in s.mounts if m.target in s.include_data}
     if not stage.volume and stage.mount.name not in included and is_on_network(str(stage.destination)):
@@ -348,7 +348,7 @@ async def measured(entry: Entry, mount: DataMount) -> FoundData:
     return FoundData(mount, "", used.size_bytes, used.files, is_file, entry.origin.owner_offset)
 
 
-async def copy_to_stage(path: Path, stage: Stage) -> None:
+async def copy_to_stage(path: Path, stage: StagedMount) -> None:
     # The stage is opened first, because syncfs reports only the write errors that occurred since then.
     with paths.directory(stage.writable) as target, paths.opened(path) as source:
         try:

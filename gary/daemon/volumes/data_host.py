@@ -27,7 +27,7 @@ from gary.core.io.data_requests import (
 from gary.daemon.images.content import HostContent
 from gary.daemon.io_failures import fails_with
 from gary.daemon.uploads.mounts import Files
-from gary.daemon.volumes.data_locations import DataLocator, Location, slots_of
+from gary.daemon.volumes.data_locations import DataLocator, MountLocation, slots_of
 from gary.daemon.volumes.data_staging import Staging
 from gary.daemon.volumes.volume_holds import VolumeHolds
 from gary.runtime.base import ContainerRuntime
@@ -178,7 +178,7 @@ class DataHost:
         admit = Admit(owner.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
         return (await self._content.open_cache().ask_worker(admit)).ticket
 
-    def _check_owned(self, locator: DataLocator, owner: DataOwner, location: Location) -> None:
+    def _check_owned(self, locator: DataLocator, owner: DataOwner, location: MountLocation) -> None:
         """Raise if only the move's record says that a volume without labels is the slot's.
 
         The first offer holds it, while the slot's container still shows that.
@@ -230,7 +230,7 @@ class DataHost:
             await self.staging.discard(copy)
 
 
-def _offered(location: Location) -> OfferedMount:
+def _offered(location: MountLocation) -> OfferedMount:
     # Programs replace a single file by renaming a new one, so only a directory must stay the same.
     inode = None if location.is_file else location.path.lstat().st_ino
     return OfferedMount(str(location.mount), location.path, location.volume, inode)

@@ -34,8 +34,8 @@ _KERNEL_DIRS = ("/proc", "/sys", "/dev")
 
 
 @dataclass(frozen=True, slots=True)
-class Location:
-    """Where a ``DataMount`` is on this host. ``path`` has no symbolic links; open it with ``gary.volumes.paths.opened``.
+class MountLocation:
+    """Where a ``DataMount`` is on this host. ``path`` has no symbolic links; open it with ``paths.opened``.
 
     ``volume`` is the engine's name of the volume, or empty for a host path.
     """
@@ -91,7 +91,7 @@ class DataLocator:
             name in self.storage.volumes and self.volume_path(name, owner.deployment, owner.services.values()).exists()
         )
 
-    def source(self, owner: DataOwner, mount: DataMount, volume: str = "") -> Location:
+    def source(self, owner: DataOwner, mount: DataMount, volume: str = "") -> MountLocation:
         """Return the location of existing data. ``volume`` is ``FoundData.volume``, if the data was found before."""
         if mount.kind is DataKind.PATH:
             name, path = "", self.host_path(mount.name, owner.application, _written_paths(owner))
@@ -104,7 +104,7 @@ class DataLocator:
             raise DataError(f"cannot find {mount}: {path} does not exist")
         if not stat.S_ISDIR(found.st_mode) and not stat.S_ISREG(found.st_mode):
             raise DataError(f"cannot copy {mount}: it is neither a directory nor a regular file")
-        return Location(mount, path, name, stat.S_ISREG(found.st_mode))
+        return MountLocation(mount, path, name, stat.S_ISREG(found.st_mode))
 
     def volume_path(self, name: str, deployment: str, services: Collection[Service] = ()) -> Path:
         """Return the directory that the volume has, or that it will have once it is created. ``services`` use it."""

@@ -28,7 +28,7 @@ from gary.text.printable import printable
 from gary.volumes import disk_roots, local_users, paths
 from gary.volumes.base import DataKind, FoundData
 from gary.volumes.errors import DataError
-from gary.volumes.staging import Copy, CopyRecords, Stage, mount_key, short_hash
+from gary.volumes.staging import Copy, CopyRecords, StagedMount, mount_key, short_hash
 from gary.volumes.usage import Usage, have_same_contents, measure
 
 COMPOSE_LABEL = "com.docker.compose."
@@ -73,7 +73,7 @@ class Staging:
 
     @asynccontextmanager
     async def filling(self, id: str, *, is_final: bool) -> AsyncIterator[Copy]:
-        """Yield a prepared copy. The block writes ``Stage.data`` of all its stages, and flushes them.
+        """Yield a prepared copy. The block writes ``StagedMount.data`` of all its stages, and flushes them.
 
         The copy can be switched to only if the last such block was final and succeeded.
         """
@@ -109,7 +109,7 @@ class Staging:
                 await asyncio.to_thread(_repair_volume, stage)
             await asyncio.to_thread(self._records.drop, id)
 
-    async def set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> None:
+    async def set_aside(self, locator: DataLocator, copy: Copy, stage: StagedMount) -> None:
         """Rename the data at the destination to ``stage.aside``. A volume is left without its directory."""
         aside = Path(stage.aside)
         if stage.volume:
@@ -153,7 +153,7 @@ class Staging:
         return copy
 
     async def _check_space(self, copy: Copy, data: tuple[FoundData, ...]) -> None:
-        disks: defaultdict[int, list[tuple[Stage, FoundData, Usage]]] = defaultdict(list)
+        disks: defaultdict[int, list[tuple[StagedMount, FoundData, Usage]]] = defaultdict(list)
         for stage, found in zip(copy.stages, data, strict=True):
             device, present = await asyncio.to_thread(self._find_staged, copy, stage)
             disks[device].append((stage, found, Usage() if present is None else await measure(present)))
@@ -174,7 +174,7 @@ class Staging:
                     f"not enough inodes in {directory}: the copy needs {files}, and {disk.f_favail} are free"
                 )
 
-    def _find_staged(self, copy: Copy, stage: Stage) -> tuple[int, Path | None]:
+    def _find_staged(self, copy: Copy, stage: StagedMount) -> tuple[int, Path | None]:
         """Return the device of a stage, and the path of what has been copied for it so far."""
         present = stage.destination if self._is_placed(copy, stage) else stage.data
         return stage.directory.parent.stat().st_dev, None if paths.status(present) is None else present
@@ -192,16 +192,16 @@ class Staging:
                     paths.rename(stage.destination, stage.data)
             _repair_volume(stage)
 
-    def _is_placed(self, copy: Copy, stage: Stage) -> bool:
+    def _is_placed(self, copy: Copy, stage: StagedMount) -> bool:
         has_moved = paths.status(stage.data) is None and _at_destination(stage) is not None
         return has_moved and self._records.placed_by(copy, stage) == copy.id
 
-    def _is_earlier_copy(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
+    def _is_earlier_copy(self, locator: DataLocator, copy: Copy, stage: StagedMount) -> bool:
         volume = locator.storage.volumes.get(stage.volume)
         is_labelled = volume is not None and volume.deployment == copy.deployment
         return stage.is_former or is_labelled or self._records.placed_by(copy, stage) is not None
 
-    def _pending(self, locator: DataLocator, copy: Copy) -> list[Stage]:
+    def _pending(self, locator: DataLocator, copy: Copy) -> list[StagedMount]:
         """Return the stages that are not in place yet, after checking them."""
         pending = [stage for stage in copy.stages if not self._is_placed(copy, stage)]
         for stage in pending:
@@ -218,7 +218,7 @@ class Staging:
             check_destination(locator, copy, stage)
         return pending
 
-    async def _must_set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
+    async def _must_set_aside(self, locator: DataLocator, copy: Copy, stage: StagedMount) -> bool:
         """Whether the destination has an earlier copy, rather than nothing worth keeping. Raises for other data."""
         found = await asyncio.to_thread(_at_destination, stage)
         if found is None or await asyncio.to_thread(disk_roots.is_vacant, stage.destination):
@@ -229,7 +229,7 @@ class Staging:
             raise _other_data(stage)
         return True
 
-    async def _put_in_place(self, locator: DataLocator, copy: Copy, stage: Stage, *, sets_aside: bool) -> None:
+    async def _put_in_place(self, locator: DataLocator, copy: Copy, stage: StagedMount, *, sets_aside: bool) -> None:
         if sets_aside:
             await self.set_aside(locator, copy, stage)
         if stage.volume:
@@ -240,7 +240,7 @@ class Staging:
                 await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
         await asyncio.to_thread(self._rename_staged, copy, stage)
 
-    async def _provide(self, locator: DataLocator, copy: Copy, stage: Stage, name: str, like: Path) -> Path:
+    async def _provide(self, locator: DataLocator, copy: Copy, stage: StagedMount, name: str, like: Path) -> Path:
         root = await asyncio.to_thread(like.lstat)
         mount = Mount(MountType.VOLUME, "", stage.target, external_name=name, labels=stage.labels)
         slot = VolumeLabels(copy.deployment, stage.mount.slot, copy.node)
@@ -251,7 +251,7 @@ class Staging:
         await asyncio.to_thread(paths.flush, path.parent.parent)  # The engine does not flush a new volume's directory.
         return path
 
-    def _rename_staged(self, copy: Copy, stage: Stage) -> None:
+    def _rename_staged(self, copy: Copy, stage: StagedMount) -> None:
         if _is_disk_root(stage):
             disk_roots.begin_arrival(stage.destination, stage.data)
             self._records.place(copy, stage, stage.destination.lstat().st_ino)
@@ -264,7 +264,7 @@ class Staging:
         _clear(stage.destination)
         paths.rename(stage.data, stage.destination)
 
-    def _hide(self, id: str, stage: Stage) -> Stage:
+    def _hide(self, id: str, stage: StagedMount) -> StagedMount:
         """Make the destination a symbolic link into a closed directory. Return the stage with its new destination."""
         hidden, copy = replace(stage, destination=_hidden_path(stage)), self._records.get(id)
         assert copy is not None
@@ -286,7 +286,7 @@ class Staging:
         return tuple(s.aside for s in copy.stages if (s.aside in volumes if s.volume else os.path.lexists(s.aside)))
 
 
-def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> Stage:
+def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> StagedMount:
     mount, owner = found.mount, request.owner
     name = f".gary-copy-{short_hash(request.copy, mount_key(mount))}"
     suffix = f"{_BEFORE}{time.strftime('%Y%m%d')}-{name[-6:]}"
@@ -294,11 +294,11 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     if mount.kind is DataKind.PATH:
         path = locator.host_path(mount.name, owner.application)
         if disk_roots.is_root(path) and not found.is_file:
-            return Stage(mount, path / name, path, str(disk_roots.new_aside(path)), False, is_former)
+            return StagedMount(mount, path / name, path, str(disk_roots.new_aside(path)), False, is_former)
         parent = next(parent for parent in path.parents if paths.status(parent) is not None)
         # As for initial contents: on the user's machine, only the project's directory may have protected the files.
         depth = max(1, sum(part != ".." for part in Path(written.beside).parts)) if written.beside else 0
-        return Stage(mount, parent / name, path, f"{path}{suffix}", found.is_file, is_former, closed_depth=depth)
+        return StagedMount(mount, parent / name, path, f"{path}{suffix}", found.is_file, is_former, closed_depth=depth)
     volume = mount.name
     if mount.kind is DataKind.ANONYMOUS:
         slot = VolumeLabels(owner.deployment, mount.slot, owner.node)
@@ -309,10 +309,12 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     volumes = locator.volumes_dir
     parent = volumes.parent if _can_rename(volumes.parent, volumes) else volumes
     path = locator.volume_path(volume, owner.deployment, owner.services.values())
-    return Stage(mount, parent / name, path, aside, False, is_former, volume, normpath(written.target), written.labels)
+    return StagedMount(
+        mount, parent / name, path, aside, False, is_former, volume, normpath(written.target), written.labels
+    )
 
 
-def earlier_copies(locator: DataLocator, stage: Stage) -> tuple[str, ...]:
+def earlier_copies(locator: DataLocator, stage: StagedMount) -> tuple[str, ...]:
     """Return the volumes or paths to which data at the stage's destination has been set aside."""
     prefix, parent = stage.aside.rpartition(_BEFORE[1:])[0] + _BEFORE[1:], Path(stage.aside).parent
     names = locator.storage.volumes if stage.volume else map(str, parent.iterdir())
@@ -340,12 +342,12 @@ def _can_rename(one: Path, other: Path) -> bool:
     return mounts[0] == mounts[1] and one.stat().st_dev == other.stat().st_dev
 
 
-def _at_destination(stage: Stage) -> os.stat_result | None:
+def _at_destination(stage: StagedMount) -> os.stat_result | None:
     """Return the status of what the stage would replace. A linked volume counts as missing."""
     return None if stage.volume and volume_links.target_of(stage.destination) else paths.status(stage.destination)
 
 
-def _is_disk_root(stage: Stage) -> bool:
+def _is_disk_root(stage: StagedMount) -> bool:
     """Whether the destination is a mount point, which has its stage inside."""
     return stage.directory.parent == stage.destination
 
@@ -355,7 +357,7 @@ def _resume(copy: Copy) -> None:
         disk_roots.resume(stage.destination)
 
 
-def check_destination(locator: DataLocator, copy: Copy, stage: Stage) -> None:
+def check_destination(locator: DataLocator, copy: Copy, stage: StagedMount) -> None:
     path = stage.destination
     locator.check_unused(stage.mount, path)
     fixed = paths.mount_points() - ({path} if _is_disk_root(stage) else set())
@@ -374,7 +376,7 @@ def check_destination(locator: DataLocator, copy: Copy, stage: Stage) -> None:
                 raise DataError(f"the container {used.container} has another volume at {used.target}; remove it")
 
 
-def _check_staged(locator: DataLocator, stage: Stage) -> None:
+def _check_staged(locator: DataLocator, stage: StagedMount) -> None:
     stage.check()
     if stage.directory.name in locator.storage.volumes:
         raise DataError(f"the engine lists {stage.directory} as a volume since its restart, and may have pruned it")
@@ -383,12 +385,12 @@ def _check_staged(locator: DataLocator, stage: Stage) -> None:
         raise DataError(f"the staged copy of {stage.mount} is missing or is of the wrong type")
 
 
-def _hidden_path(stage: Stage) -> Path:
+def _hidden_path(stage: StagedMount) -> Path:
     closed = f".gary-private-{short_hash(stage.directory.name)}"
     return stage.destination.with_name(closed) / stage.destination.name
 
 
-def _check_can_hide(locator: DataLocator, stage: Stage) -> None:
+def _check_can_hide(locator: DataLocator, stage: StagedMount) -> None:
     """Raise if the staged data would give local users privileges, and its path cannot become a symbolic link."""
     is_fixed = not stage.volume and (_is_disk_root(stage) or not locator.allows(_hidden_path(stage)))
     if is_fixed and (file := local_users.exposed_file(stage.data, stage.destination)) is not None:
@@ -404,12 +406,12 @@ def _clear(destination: Path) -> None:
         paths.remove_vacant(destination)
 
 
-def _other_data(stage: Stage) -> DataError:
+def _other_data(stage: StagedMount) -> DataError:
     what = f"the volume {stage.volume}" if stage.volume else stage.destination
     return DataError(f"{what} already has data that is not an earlier copy of Gary's; move it away or remove it")
 
 
-def _set_aside(stage: Stage, aside: Path) -> None:
+def _set_aside(stage: StagedMount, aside: Path) -> None:
     if _is_disk_root(stage):
         disk_roots.move_out(stage.destination, aside if paths.is_vacant(aside) else disk_roots.new_aside(aside.parent))
         return
@@ -418,7 +420,7 @@ def _set_aside(stage: Stage, aside: Path) -> None:
     (paths.rename if stage.volume else local_users.set_aside)(stage.destination, aside)
 
 
-def _repair_volume(stage: Stage) -> None:
+def _repair_volume(stage: StagedMount) -> None:
     """Give a volume an empty directory if its own was renamed. The engine cannot mount it without one."""
     if stage.volume and paths.status(stage.destination.parent) is not None:
         paths.make_directory(stage.destination, 0o755)

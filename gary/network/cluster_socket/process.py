@@ -1,8 +1,8 @@
 """The main program of the process that serves one cluster socket. It outlives the agent, and keeps the last listing.
 
-``gary.system.child_processes`` describes the protocol. A frame is a pickled ``Listing``. Agents of other versions expect the
-greeting to be a JSON object with ``build``, and the first descriptor to be the socket that containers mount. While no
-agent is connected, the server exits if its directory is removed.
+``gary.system.child_processes`` describes the protocol. A frame is a pickled ``Listing``. Agents of other versions
+expect the greeting to be a JSON object with ``build``, and the first descriptor to be the socket that containers mount.
+While no agent is connected, the server exits if its directory is removed.
 """
 
 from __future__ import annotations

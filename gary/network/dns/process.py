@@ -1,9 +1,9 @@
 """The main program of the DNS server process. It serves the latest table of records that the agent has sent.
 
-``gary.system.child_processes`` describes the protocol. A frame is a marshalled ``Table``. Agents of other versions expect the
-greeting ``PID BUILD``, with these descriptors: the UDP, TCP and control sockets, the counters and stderr. A server that
-is told to exit first answers the queries in flight. While no agent is connected, the server exits if its network
-namespace is removed or Gary is uninstalled.
+``gary.system.child_processes`` describes the protocol. A frame is a marshalled ``Table``. Agents of other versions
+expect the greeting ``PID BUILD``, with these descriptors: the UDP, TCP and control sockets, the counters and stderr. A
+server that is told to exit first answers the queries in flight. While no agent is connected, the server exits if its
+network namespace is removed or Gary is uninstalled.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Manages Docker images that are pinned by digest: registry lookups, pulls, protective tags and garbage collection.
 
-Local lookups run ``gary.transfer.images.engine`` in threads, so the agent and its transfer worker agree on which images exist.
+Local lookups run ``gary.transfer.images.engine`` in threads, so the agent and its transfer worker agree on which images
+exist.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ _LOOP_SET_CAPACITY: Final = 0x4C07
 _log = logging.getLogger("gary")
 
 
-class ImageFile:
+class DiskImageFile:
     """The image at ``path``, which is mounted at ``root``. Its first ``reserved_bytes`` are reserved."""
 
     def __init__(self, path: Path, root: Path, host_free_bytes: int) -> None:

@@ -22,7 +22,7 @@ class Sizes(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ImageUsage:
+class DiskImageUsage:
     """``needed_bytes``: in use, or about to arrive. ``asked_bytes``: what ``replicate.size`` asks for, or 0.
 
     ``chunk_bytes``: what btrfs has assigned to data or metadata. ``chunks_end``: where the last such chunk ends.
@@ -43,7 +43,7 @@ class ImageUsage:
         return self.chunks_end > max(ample_bytes(self.needed_bytes) * 5 // 4 + 3 * _STEP_BYTES, self.asked_bytes)
 
 
-def wanted_sizes(usage: ImageUsage, *, may_give_back: bool) -> Sizes:
+def wanted_sizes(usage: DiskImageUsage, *, may_give_back: bool) -> Sizes:
     """Return the sizes to change to. They stay the same while the usage changes only a little."""
     ample = ample_bytes(usage.needed_bytes)
     # Metadata cannot use the free space that btrfs has assigned to data.
@@ -59,7 +59,7 @@ def wanted_sizes(usage: ImageUsage, *, may_give_back: bool) -> Sizes:
     return Sizes(reserved, max(smallest, _whole(largest - tolerance // 2)))
 
 
-def _reserved_bytes(usage: ImageUsage, ample: int, *, may_give_back: bool) -> int:
+def _reserved_bytes(usage: DiskImageUsage, ample: int, *, may_give_back: bool) -> int:
     reserved, limit = usage.present.reserved_bytes, usage.limits.reserved_bytes
     if usage.asked_bytes <= max(reserved, limit):  # A size that cannot fit must not fill the host.
         ample = max(ample, usage.asked_bytes)

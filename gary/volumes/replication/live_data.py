@@ -4,7 +4,7 @@
         volume-shop_db-ID/        one *entry* for each volume or path
             origin.json           what the entry is outside the store
             data                  the directory or file that containers mount
-            import/               a ``Stage``, while the entry is being imported
+            import/               a ``StagedMount``, while the entry is being imported
         export                    the ID of an export, until a container uses the live data again
 
 Containers can write only inside an entry's ``data``. Functions block, and raise ``DataError`` or ``OSError``.
@@ -24,7 +24,7 @@ from gary.spec.host_data import is_within
 from gary.volumes import paths
 from gary.volumes.base import DATA, DataKind, DataMount
 from gary.volumes.errors import DataError
-from gary.volumes.staging import Stage, short_hash
+from gary.volumes.staging import StagedMount, short_hash
 
 _ORIGIN: Final = "origin.json"
 _EXPORT: Final = "export"
@@ -65,8 +65,8 @@ class Entry:
         return self.directory / DATA
 
     @property
-    def stage(self) -> Stage:
-        return Stage(self.mount, self.directory / "import", self.data, "")
+    def stage(self) -> StagedMount:
+        return StagedMount(self.mount, self.directory / "import", self.data, "")
 
     def has_data(self) -> bool:
         return paths.status(self.data) is not None

@@ -272,7 +272,7 @@ class StoreDirectory:
         return record.measured(*btrfs.written_bytes(path, 0)) if record.is_size_outdated else record
 
     def rewrite_aged_data(self) -> None:
-        """Rewrite at most as much as the services changed in the last round. See ``gary.volumes.replication.ageing``."""
+        """Rewrite at most as much as the services changed in the last round. See ``ageing``."""
         if (rounds := self._rounds) is None or not rounds.changed_bytes:
             return
         if (rounds.rewrites is not None and rounds.rewrites.is_done) or not self.disk.grow():

@@ -25,8 +25,8 @@ from gary.text.shell_commands import shell_command
 from gary.volumes import paths
 from gary.volumes.errors import DataError
 from gary.volumes.replication import btrfs, scrubbing
-from gary.volumes.replication.disk_image_file import ImageFile
-from gary.volumes.replication.disk_image_sizes import ImageUsage, Sizes, wanted_sizes
+from gary.volumes.replication.disk_image_file import DiskImageFile
+from gary.volumes.replication.disk_image_sizes import DiskImageUsage, Sizes, wanted_sizes
 from gary.volumes.replication.integrity_records import IntegrityRecords
 from gary.volumes.replication.snapshots import (
     HEADROOM_BYTES,
@@ -196,7 +196,7 @@ class StoreDisk:
 
 
 class ImageDisk(StoreDisk):
-    """An image file in ``directory``, which is mounted at ``root``. ``gary.volumes.replication.disk_image_sizes`` explains its size.
+    """An image file in ``directory``, which is mounted at ``root``. ``disk_image_sizes`` explains its size.
 
     ``is_live``: it had live data when its size was last checked.
     """
@@ -207,7 +207,7 @@ class ImageDisk(StoreDisk):
         self._is_overcommitted = False
         self._space: tuple[int, ...] = ()
         self._image = directory / IMAGE
-        self._file = ImageFile(self._image, self.root, host_free_bytes)
+        self._file = DiskImageFile(self._image, self.root, host_free_bytes)
         self._is_configured = False
         self._is_compressing: bool | None = None
 
@@ -336,9 +336,9 @@ class ImageDisk(StoreDisk):
             last = f"devid=1,drange={btrfs.last_chunk(self.root).start}.."
             return [find_program("btrfs"), "-q", "balance", "start", f"-d{last}", f"-m{last}", str(self.root)]
 
-    def _usage(self, more_bytes: int) -> ImageUsage:
+    def _usage(self, more_bytes: int) -> DiskImageUsage:
         device = btrfs.device(self.root)
-        return ImageUsage(
+        return DiskImageUsage(
             Sizes(self._file.reserved_bytes, device.size_bytes),
             self._file.limits(),
             needed_bytes=device.size_bytes - self._available_bytes() + more_bytes,

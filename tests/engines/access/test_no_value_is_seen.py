@@ -95,7 +95,7 @@ IN_BROWSER = ("dashboard",)
 OVER_SSH = ("setup", "uninstall")
 """These show the output of other commands, which are searched."""
 WITHOUT_CLUSTER = ("completion", "context create", "context ls", "context use", "context rm", "demo", "simulate")
-"""These contact no agent of a user's cluster. ``tests/simulations/simulator/test_projects.py`` searches their traces and pages.
+"""These contact no agent of a user's cluster. ``test_projects.py`` searches their traces and pages.
 """
 
 

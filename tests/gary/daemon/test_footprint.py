@@ -51,7 +51,8 @@ class Process(NamedTuple):
 AGENT = """
 import gary.daemon.launch
 gary.daemon.launch.load()
-import gossip.nng, gary.runtime.docker.runtime, gary.network.linux, gary.daemon.networks.network_repairs, gary.daemon.images.image_cleanup
+import gossip.nng, gary.runtime.docker.runtime, gary.network.linux
+import gary.daemon.networks.network_repairs, gary.daemon.images.image_cleanup
 import gary.core.replication.group, gary.daemon.replication.live_host, gary.daemon.replication.fence
 import gary.core.commands.deploy.deployments, gary.core.commands.status.status
 """

@@ -192,7 +192,7 @@ def test_an_agent_without_copies_does_not_load_the_code_for_them(tmp_path: Path)
         from gary.daemon import daemon, data_handlers as data
         host = data.HostData(data.AgentConfig(pathlib.Path({str(tmp_path)!r})), {{}}, None, None, None)
         assert asyncio.run(host.keep_copies(data.KeepCopies(frozenset()))) is None
-        print(sorted(name for name in sys.modules if name.startswith(("gary.volumes.", "gary.daemon.volumes.data_"))))"""
+        print(sorted(it for it in sys.modules if it.startswith(("gary.volumes.", "gary.daemon.volumes.data_"))))"""
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
     assert loaded == "['gary.volumes.base', 'gary.volumes.replication', 'gary.volumes.replication.snapshots']\n"
 

@@ -54,7 +54,7 @@ def test_a_node_on_a_busy_host_neither_crashes_nor_hangs_from(ordeal, tmp_path):
 
     ended = subprocess.run(
         [sys.executable, "-X", "faulthandler", "-m", "tests.gossip.connections.test_nng_endpoints", ordeal.__name__],
-        cwd=HERE.parent.parent,
+        cwd=HERE.parents[2],
         env=os.environ | hostile,
         capture_output=True,
         text=True,

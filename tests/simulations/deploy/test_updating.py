@@ -315,7 +315,7 @@ def test_a_command_that_timed_out_waiting_for_durability_leaves_no_waiter(seed: 
     reply = cluster.command(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 4}})
     assert "not saved on 3 nodes yet" in str(reply.error)
     assert cluster.hosts[0].agent is not None
-    assert not any(deployment.replication.is_awaited for deployment in cluster.hosts[0].agent.deployments.values())
+    assert not any(deployment.sync.is_awaited for deployment in cluster.hosts[0].agent.deployments.values())
 
 
 @seeds

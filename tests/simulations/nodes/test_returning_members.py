@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from gary.core.deployments.documents.state import Role
+from gary.core.deployments.documents.state import MemberRole
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition
@@ -41,7 +41,7 @@ def return_after_removal(seed, prompt_member, behaviour):
     cluster.run(15.0)
     for host in cluster.hosts:
         cluster.driver.skip_time(host, FORGET_AFTER_S)
-    assert cluster.run_until(lambda: state_at(first).members[node].role is Role.FORGOTTEN, 70.0, 5.0)
+    assert cluster.run_until(lambda: state_at(first).members[node].role is MemberRole.FORGOTTEN, 70.0, 5.0)
 
     others = cluster.live()
     for index, host in enumerate(others):

@@ -9,8 +9,9 @@ from crdt import Replica
 from gary.core.access.trust.state import TrustState
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
-from gary.core.deployments.documents.state import Move, PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.scheduling import assignment
+from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
 from gary.core.messaging.messages import Snapshot, encode
 from gary.model.errors import CommandError, ErrorCode
@@ -677,7 +678,7 @@ def test_a_starting_reader_may_stop_only_if_its_writer_was_moved_away(is_moved, 
     there, here = sorted(cluster.hosts, key=lambda host: len(host.engine.present(cluster.clock.now)))
     ((id, deployment),) = here.agent.deployments.items()
     draft = deployment.document.draft()
-    draft.move(Move("web/1", 1, (there if is_moved else here).node))
+    draft.move(MoveOrder("web/1", 1, (there if is_moved else here).node))
     here.storage.write([AppendChanges(id, (deployment.document.commit(draft),))])
     rewrite(cluster, here, "web/1", PromiseState.WITHDRAWN)
     rewrite(cluster, there, "reader/1", PromiseState.FAILING)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.deployments.scheduling import assignment
-from gary.core.deployments.scheduling.handover import Handover
+from gary.core.deployments.scheduling.handover import SlotHandovers
 from gary.model.host_faults import HostFault
 from gary.spec import Mount, MountType, Partition, Spec
 from gary.spec.caches import as_cache
@@ -50,7 +50,7 @@ def test_a_replica_with_a_volume_may_not(source: str, monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("was_full", [False, True])
 def test_a_replica_may_not_be_taken_from_a_disk_that_works(was_full: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Handover, "observe_faults", lambda *arguments: None)  # The node does not offer the slot.
+    monkeypatch.setattr(SlotHandovers, "observe_faults", lambda *arguments: None)  # The node does not offer the slot.
     replica = Replica(app(1))
     if was_full:
         replica.refuse_write()

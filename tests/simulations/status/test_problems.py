@@ -166,7 +166,7 @@ def test_a_node_does_not_say_whole_before_it_has_synced() -> None:
     (deployment,) = shop.witness.agent.deployments.values()
     assert shop.ask("ps", shop.witness)["deployments"][0]["state"] == "whole"
     shop.cluster.cut(shop.witness)
-    deployment.replication.resume(shop.witness.agent.here.clock.now)
+    deployment.sync.resume(shop.witness.agent.here.clock.now)
     assert shop.cluster.answer(shop.witness, "ps")["deployments"][0]["state"] == "converging"
 
 

@@ -53,7 +53,7 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
     message = f"granted the key {key.hex()} the role {terms['role']}" if is_granted else f"revoked the key {key.hex()}"
     here.events.tell("grant", message, deployment=deployment.name)
     if instances:  # Any member may be serving the key, so sync every second until all live ones have the change.
-        replication = deployment.replication
+        replication = deployment.sync
         here.tasks.timeout(replication.durable(change, lambda: 1 + len(replication.live_peers())), SPREAD_S)
     deployment.evaluate(now)
     await saved

@@ -14,7 +14,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import read_items
 from gary.core.commands.preconditions import engine_trouble, wait_for_first_listing
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, PromiseState, State
 from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
 from gary.core.messaging.stream_batches import BATCHES, Packer
@@ -158,7 +158,7 @@ class _LogSession:
 
     def _ask_members(self, state: State) -> None:
         """Request container logs from the other members. A member that was asked before sends only new lines."""
-        members = frozenset(node for node, membership in state.members.items() if membership.role is Role.MEMBER)
+        members = frozenset(node for node, membership in state.members.items() if membership.role is MemberRole.MEMBER)
         for node in sorted(members - self._sources.keys() - {self.here.node}):
             if node in self.here.cluster.alive:
                 tail = 0 if node in self._members else self._tail

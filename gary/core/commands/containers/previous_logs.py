@@ -17,7 +17,7 @@ from gary.core.commands.peers import read_items
 from gary.core.commands.replies import status_json
 from gary.core.containers.failure_logs import LINES_MAX, Failure
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, PromiseState, State
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, service_of, slot_order
 from gary.protocol import operations as ops
@@ -94,7 +94,9 @@ async def of_all(here: CommandedNode, command: Command, deployment: Deployment) 
         return send({"node_name": here.cluster.display_name(node), "unavailable": reason})
 
     _send_own(here, command, deployment, selection)
-    members = sorted(node for node in state.holders if state.members[node].role is Role.MEMBER and node != here.node)
+    members = sorted(
+        node for node in state.holders if state.members[node].role is MemberRole.MEMBER and node != here.node
+    )
     await here.tasks.all_of({node: read(node) for node in members})
     return {}
 

@@ -283,7 +283,7 @@ def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tupl
         )
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
-    deployment.replication.save(here.clock.now)
+    deployment.sync.save(here.clock.now)
     here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=deployment.name)
     return deployment, change
 
@@ -416,7 +416,7 @@ async def _write(
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
     # A repeated command finds its own earlier change in memory, even if the disk has refused it.
-    may_be_unsaved = state.effective.author == here.node and deployment.replication.unwritten
+    may_be_unsaved = state.effective.author == here.node and deployment.sync.unwritten
     if not (is_new or may_be_unsaved):
         return planned
     if not is_new:
@@ -470,14 +470,14 @@ async def _when_durable(
         return max(1, resilience(deployment.state, deployment.view()))
 
     # The wait makes this node send the change again, so it continues without the client.
-    durable = here.tasks.shield(here.tasks.timeout(deployment.replication.durable(change, enough), DURABLE_WAIT_S))
+    durable = here.tasks.shield(here.tasks.timeout(deployment.sync.durable(change, enough), DURABLE_WAIT_S))
     deployment.evaluate(here.clock.now)
     with contextlib.suppress(TimedOut):
         return {**answer, "durable_on": sorted(map(here.cluster.display_name, await durable))}
     message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
     hint = f"'{shell_command('gary status {}', deployment.name)}' shows what is missing"
-    if deployment.replication.failure:
-        message = f"this node cannot write to its disk: {deployment.replication.failure}"
+    if deployment.sync.failure:
+        message = f"this node cannot write to its disk: {deployment.sync.failure}"
         hint = "free up disk space; the agent retries automatically"
     raise TimedOut("\n".join([message, *answer["warnings"]]), hint)
 

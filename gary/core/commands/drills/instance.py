@@ -41,5 +41,5 @@ async def create_drill(
         raise CommandError(ErrorCode.REFUSED, message, "drills need Docker")
     document = first_document(here, id, spec, None, MountPlan(), None, command, hostnames)
     deployment, change = store_new(here, id, document)
-    await here.tasks.timeout(deployment.replication.durable(change, lambda: 1), DURABLE_WAIT_S)
+    await here.tasks.timeout(deployment.sync.durable(change, lambda: 1), DURABLE_WAIT_S)
     return deployment

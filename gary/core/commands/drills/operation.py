@@ -11,7 +11,7 @@ from gary.core.commands.drills.checks import parse_checks
 from gary.core.commands.drills.data import hosts, sources
 from gary.core.commands.drills.health import POLL_S, failure_logs
 from gary.core.commands.drills.instance import new_drill
-from gary.core.commands.drills.steps import DrillSteps, Report
+from gary.core.commands.drills.steps import DrillReport, DrillSteps
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled
@@ -123,7 +123,7 @@ def _instance(here: CommandedNode, drill: Drill) -> Deployment | None:
     return found if found is not None and found.state.drill == drill else None
 
 
-async def _wait_for_removal(here: CommandedNode, drill: Drill, report: Report) -> None:
+async def _wait_for_removal(here: CommandedNode, drill: Drill, report: DrillReport) -> None:
     until = here.clock.now + REMOVAL_WAIT_S
     while _instance(here, drill) is not None:
         if here.clock.now >= until:
@@ -132,7 +132,7 @@ async def _wait_for_removal(here: CommandedNode, drill: Drill, report: Report) -
         await here.tasks.sleep(POLL_S)
 
 
-def _public_failure(report: Report, *, has_data: bool) -> str:
+def _public_failure(report: DrillReport, *, has_data: bool) -> str:
     """Return why the drill failed, for keys with the role ``view``. What a check or a load prints may quote data."""
     if report.data_age_s is None:
         return f"the {report.source} could not be read"
@@ -142,7 +142,7 @@ def _public_failure(report: Report, *, has_data: bool) -> str:
     return "; ".join(checks or report.failures)
 
 
-def _record(here: CommandedNode, original: Deployment, report: Report, failure: str) -> None:
+def _record(here: CommandedNode, original: Deployment, report: DrillReport, failure: str) -> None:
     outcome = f"failed: {failure}" if failure else "passed"
     here.events.tell("drill", f"a drill from a {report.source} {outcome}", deployment=report.name)
     if held(here, original.id) is original:

@@ -27,7 +27,7 @@ CHECK_RETRY_S = 180.0
 
 
 @dataclass(slots=True)
-class Report:
+class DrillReport:
     """The reply of ``gary drill``. ``docs/operating/drills.md`` describes the fields."""
 
     name: str
@@ -52,7 +52,9 @@ class DrillSteps:
     def __init__(
         self, here: CommandedNode, command: Command, original: Deployment, drill: Drill, source: DrillSource
     ) -> None:
-        self.report = Report(drill.original, drill.name, here.settings.name, "backup" if command["backup"] else "copy")
+        self.report = DrillReport(
+            drill.original, drill.name, here.settings.name, "backup" if command["backup"] else "copy"
+        )
         self._node = here
         self._command = command
         self._original = original

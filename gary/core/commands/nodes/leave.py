@@ -17,7 +17,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import refusal_to_take
 from gary.core.deployments.volumes.home_records import release
 from gary.core.messaging.rpc import Responder
-from gary.core.replication.failover.records import Stage
+from gary.core.replication.failover.records import LiveStage
 from gary.core.replication.home.successors import best_holder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
 from gary.model.errors import CommandError, ErrorCode
@@ -26,7 +26,7 @@ from gary.model.promotion_hints import promotion_hint
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
-    from gary.core.replication.home.handover import Move
+    from gary.core.replication.home.handover import RequestedHandover
 
 POLL_S = 0.25
 HOLDER_WAIT_S = 30.0
@@ -67,7 +67,9 @@ async def leave(here: CommandedNode, command: Command) -> Json:
     return {"left": True, "message": "left the cluster"}
 
 
-async def _wait_until_empty(here: CommandedNode, command: Command, handovers: dict[Group, Move | None]) -> None:
+async def _wait_until_empty(
+    here: CommandedNode, command: Command, handovers: dict[Group, RequestedHandover | None]
+) -> None:
     until, shown = here.clock.now + command["timeout_s"], ""
     while True:
         _abandon_failed_handovers(here, handovers, command.responder)
@@ -121,13 +123,13 @@ def _set_leaving(here: CommandedNode, *, is_leaving: bool) -> None:
     here.announce_offers()
 
 
-def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | None]:
+def _release_data(here: CommandedNode, command: Command) -> dict[Group, RequestedHandover | None]:
     """Release the replicas whose data is on this node, so that they can start elsewhere.
 
     A replicated group is handed over to a holder; its move is None if it cannot begin. Raises ``CommandError`` if
     there are such replicas without ``--abandon-data``, or if a group needs this node.
     """
-    handovers: dict[Group, Move | None] = {}
+    handovers: dict[Group, RequestedHandover | None] = {}
     applications = [each for each in here.deployments.values() if not each.state.drill]
     if not command.has_flag("abandon_data"):
         check_no_data_left_behind(applications, here.node)
@@ -138,7 +140,7 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | N
     for group in here.replicator.all_groups():
         if group.local.voter.is_home and group.local.spec is not None and (holders := _holders_that_are_up(group)):
             holder = _successor(group) or holders[0]
-            handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is Stage.READY else None
+            handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is LiveStage.READY else None
     for deployment in applications:
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
         _abandon(here, deployment, set(slots_with_data_on(deployment, here.node)) - moving)
@@ -157,7 +159,9 @@ def _abandon(here: CommandedNode, deployment: Deployment, slots: Iterable[Slot],
     here.evaluate(deployment.id)
 
 
-def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move | None], responder: Responder) -> None:
+def _abandon_failed_handovers(
+    here: CommandedNode, handovers: dict[Group, RequestedHandover | None], responder: Responder
+) -> None:
     """Let the groups that cannot send their last writes continue from a holder's copy."""
     for group, handover in list(handovers.items()):
         local, holder = group.local, _successor(group)
@@ -179,7 +183,7 @@ def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move |
             _abandon(here, local.deployment, slots, holder)
 
 
-def _waits_in_vain(group: Group, move: Move) -> bool:
+def _waits_in_vain(group: Group, move: RequestedHandover) -> bool:
     """Whether the services still run here only because the target cannot start them."""
     local, report = group.local, group.local.report_of(move.target)
     has_waited = report is not None and report.newest and local.now >= move.began_at + HOLDER_WAIT_S
@@ -187,7 +191,7 @@ def _waits_in_vain(group: Group, move: Move) -> bool:
     return bool(has_waited) and is_waiting and local.fitness(move.target).grade is Grade.UNABLE
 
 
-def _reason_to_abandon(group: Group, move: Move) -> str:
+def _reason_to_abandon(group: Group, move: RequestedHandover) -> str:
     if move.only_copies and move.is_copied and not move.is_over:
         return "; ".join(filter(None, ("that copy has every write", group.local.fitness(move.target).reason)))
     return move.error or group.home.failure()

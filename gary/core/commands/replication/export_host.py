@@ -15,12 +15,12 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
 from gary.core.commands.volume_names import names_of
-from gary.core.deployments.documents.state import Home
 from gary.core.deployments.volumes.retained_records import hostname_in
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.io.snapshot_requests import ListStores
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import Voter
-from gary.core.replication.failover.records import SavedGroup, Stage, decode_record
+from gary.core.replication.failover.records import LiveStage, SavedGroup, decode_record
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
 from gary.core.tasks import TaskFailed, wait_for
@@ -51,7 +51,7 @@ async def report(here: ExportingNode, command: Command) -> Json:
             except TaskFailed as error:
                 copy = LeftCopy(voter.record, error=error.message)
             else:
-                has_data = group.has_live_data or group.newest is not None or group.saved.stage is Stage.IMPORTING
+                has_data = group.has_live_data or group.newest is not None or group.saved.stage is LiveStage.IMPORTING
                 copy = LeftCopy(voter.record, voter.is_home and has_data, group.has_live_data)
                 if (newest := group.newest) is not None:
                     copy = replace(copy, newest=newest.position, taken_s=newest.taken_s)
@@ -140,11 +140,11 @@ async def _groups(here: ExportingNode, id: DeploymentId) -> list[RemovedGroup]:
     return [RemovedGroup(here, here.replicator, each) for each in saved.values()]
 
 
-def _shortest_path(group: RemovedGroup, homes: Sequence[Home]) -> int:
+def _shortest_path(group: RemovedGroup, homes: Sequence[HomeRecord]) -> int:
     return min((len(name) for name in group.owned(homes) if name.startswith("/")), default=0)
 
 
-def _are_replicas(one: RemovedGroup, other: RemovedGroup, homes: Sequence[Home]) -> bool:
+def _are_replicas(one: RemovedGroup, other: RemovedGroup, homes: Sequence[HomeRecord]) -> bool:
     """Whether two groups are replicas of a service, with different data for the same ordinary volumes or paths."""
     slot, other_slot = one.saved.store.name, other.saved.store.name
     is_replica = slot != other_slot and service_of(slot) == service_of(other_slot)
@@ -158,7 +158,7 @@ def _claim(here: ExportingNode, group: SavedGroup, since: int, turn: int) -> Non
     taken = [home for home in homes if home.slot in group.slots or not set(sources).isdisjoint(home.sources)]
     claims = (
         replace(home, node="", since=since, turn=turn, host=here.settings.name)
-        for home in taken or [Home("", store.name, turn, since, sources, "")]
+        for home in taken or [HomeRecord("", store.name, turn, since, sources, "")]
     )
     here.persist(here.retained_data.remember(store.deployment, [*(h for h in homes if h not in taken), *claims]))
     here.advertising.publish_soon()
@@ -196,7 +196,7 @@ def _anonymous(id: DeploymentId, volumes: Sequence[Volume]) -> list[tuple[Slot, 
     return [(v.labels.slot, v) for v in volumes if v.is_anonymous and v.labels and v.labels.deployment == id]
 
 
-def _ordinary(home: Home, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:
+def _ordinary(home: HomeRecord, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:
     present, rank = {volume.name for volume in volumes}, [home.since, home.turn]
     slot = home.slot if home.slot[:1].isalnum() else ""  # The others are records of data that no service mounts.
     for source in sorted(home.sources):

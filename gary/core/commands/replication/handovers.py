@@ -24,7 +24,7 @@ from gary.model.identity import NodeId, Slot
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
-    from gary.core.replication.home.handover import Move
+    from gary.core.replication.home.handover import RequestedHandover
 
 _UNUSED: Json = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
 """The fields of a move that only a copy of files fills in."""
@@ -73,7 +73,7 @@ def handover_rows(json: GroupJson, surveys: Sequence[Survey]) -> list[Json]:
     ]
 
 
-def _running(group: Group) -> Move | None:
+def _running(group: Group) -> RequestedHandover | None:
     move = group.home.move
     return None if move is None or move.is_over else move
 
@@ -87,7 +87,7 @@ def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
         return "a restore of the application is not finished"
     if here.backups.is_saving(local.deployment.id):
         return "a backup of the application is running; try again when it has ended"
-    if failure := local.deployment.replication.failure:
+    if failure := local.deployment.sync.failure:
         return f"its node cannot write to disk: {failure}"
     return group.home.failure() or data_left_behind(local.state, local.slots)
 
@@ -103,7 +103,7 @@ def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
     return Grade.UNABLE if is_declined else fitness.grade, not has_copy, node not in local.record.all_voters
 
 
-def _row(group: Group, target: NodeId, handover: Move | None) -> Json:
+def _row(group: Group, target: NodeId, handover: RequestedHandover | None) -> Json:
     local, snapshots = group.local, group.local.store.snapshots
     report = local.report_of(target) if target in local.record.holders else None
     return {

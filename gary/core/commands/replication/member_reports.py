@@ -11,8 +11,8 @@ from gary.core.commands.command import Json
 from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.replication.failover.protocol import Position, Record, first_term
-from gary.core.replication.failover.records import Stage, decode_position, decode_record, encode_record, short_id
-from gary.core.replication.operations import DATA_MISSING, Operation, Phase
+from gary.core.replication.failover.records import LiveStage, decode_position, decode_record, encode_record, short_id
+from gary.core.replication.operations import DATA_MISSING, GroupOperation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.model.identity import NodeId, Slot
 from gary.model.reasons import ReasonCode
@@ -229,7 +229,7 @@ def _may_home_serve(group: Group) -> bool:
     return may_have_lease or home in cluster.awaited or (is_being_dialled and home not in cluster.left)
 
 
-def operation_id(group: Group, kind: str, operation: Operation) -> str:
+def operation_id(group: Group, kind: str, operation: GroupOperation) -> str:
     here = group.local.here
     named = here.node, here.boot_epoch, group.local.id, kind, operation.began_at
     return hashlib.blake2b(repr(named).encode(), digest_size=8).hexdigest()
@@ -238,7 +238,7 @@ def operation_id(group: Group, kind: str, operation: Operation) -> str:
 def _health(group: Group) -> tuple[bool, str]:
     """Return whether the group's services are healthy on this node, and why one of them fails."""
     local, state = group.local, group.local.state
-    if not local.voter.is_home or local.durable.stage is not Stage.READY or group.reason_to_stop():
+    if not local.voter.is_home or local.durable.stage is not LiveStage.READY or group.reason_to_stop():
         return False, ""
     own = {promise.slot: promise for promise in state.promises_of(local.here.node) if promise.slot in local.slots}
     finished = ReasonCode.COMPLETED, ReasonCode.NOT_COPIED
@@ -269,7 +269,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
 
 
 def _operations(group: Group) -> list[OperationProgress]:
-    def progress(kind: str, operation: Operation, target: NodeId, **more: Any) -> OperationProgress:
+    def progress(kind: str, operation: GroupOperation, target: NodeId, **more: Any) -> OperationProgress:
         id = operation_id(group, kind, operation)
         return OperationProgress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
 

@@ -18,7 +18,7 @@ from gary.core.commands.replies import job_json, update_json
 from gary.core.commands.replies.address_json import address_rows
 from gary.core.commands.replies.replica_addresses import REPLICA
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
@@ -427,7 +427,7 @@ def _role(state: State, node: NodeId) -> str:
 
     The role is ``invited`` until the node confirms that it has the document.
     """
-    if state.members[node].role is Role.INVITED:
+    if state.members[node].role is MemberRole.INVITED:
         return "invited"
     return "runner" if state.runs_on(node) else "witness"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gary.core.commands.command import Json
-from gary.core.deployments.documents.state import PromiseState, Stage, State
+from gary.core.deployments.documents.state import PromiseState, State, UpdateStage
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.memory_waits import RoomOf
 from gary.core.deployments.updates.choose_settings import plan, reason_to_stop_first
@@ -58,7 +58,7 @@ def services_being_updated(state: State, view: ClusterView) -> set[str]:
     return {
         service_of(trial.slot)
         for trial in state.trials
-        if trial.stage is not Stage.OVER and trial.node in view.alive and not state.is_gone(trial.node)
+        if trial.stage is not UpdateStage.OVER and trial.node in view.alive and not state.is_gone(trial.node)
         if any(promise.node == trial.node for promise in state.active_promises.get(trial.slot, ()))
     }
 
@@ -97,7 +97,7 @@ def _update(state: State, view: ClusterView, service: Service) -> Json:
 def _has_update_in_progress(state: State, view: ClusterView, service: Service) -> bool:
     for trial in state.trials:
         promise = state.promise(trial.node, trial.slot)
-        if service_of(trial.slot) != service.name or trial.stage is not Stage.OPEN or promise is None:
+        if service_of(trial.slot) != service.name or trial.stage is not UpdateStage.OPEN or promise is None:
             continue
         is_going = promise.state in (PromiseState.STARTING, PromiseState.HEALTHY) and trial.node in view.alive
         if is_going and promise.reason_code is not ReasonCode.NOT_UPDATED:

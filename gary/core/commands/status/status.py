@@ -128,7 +128,7 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     declined = deployment.recruitment.missing_report(
         status_json.limit_unassigned(situation) if command["brief"] else situation
     )
-    trouble = [f"cannot write to disk: {deployment.replication.failure}"] if deployment.replication.failure else []
+    trouble = [f"cannot write to disk: {deployment.sync.failure}"] if deployment.sync.failure else []
     used = {here.engines.runtime_for(service) for service in state.services.values()}
     trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
     address = here.swim.address.rpartition(":")[0]

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from gary.core.deployments.containers.supervisor import SlotSupervisor
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -110,18 +110,16 @@ class Removal:
 class StopOrder:
     """Applies ``Removal`` to the containers of one deployment on this node."""
 
-    def __init__(
-        self, id: DeploymentId, here: MemberNode, replication: Replication, supervisor: SlotSupervisor
-    ) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, supervisor: SlotSupervisor) -> None:
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._supervisor = supervisor
-        self._generation, self._since = replication.state.effective, here.clock.now
+        self._generation, self._since = sync.state.effective, here.clock.now
         """The current generation, which is None after a removal, and when this agent learned of it."""
 
     def progress(self) -> Removal:
-        cluster, state = self._node.cluster, self._replication.state
+        cluster, state = self._node.cluster, self._sync.state
         last = state.before_removal
         holders = {node for node in cluster.responsible(self._id) if node in cluster.alive}
         holders -= cluster.view(last).unwritable
@@ -129,7 +127,7 @@ class StopOrder:
 
     def waiting(self, now: float, wake_up: WakeUp) -> set[Slot]:
         """Return the slots whose containers on this node must stop, but keep running for their dependents."""
-        state, engines = self._replication.state, self._node.engines
+        state, engines = self._sync.state, self._node.engines
         if self._generation != state.effective:
             self._generation, self._since = state.effective, now
         if not (state.is_removed or state.stopped_services):
@@ -144,11 +142,11 @@ class StopOrder:
         return {slot for slot in running if service_of(slot) in held}
 
     def report_exits(self, now: float) -> None:
-        draft = self._replication.document.draft()
+        draft = self._sync.document.draft()
         for promise in self.progress().withdrawals():
             draft.promise(promise)
         if draft:
-            self._replication.write(draft, now)
+            self._sync.write(draft, now)
 
 
 def _needs(service: Service) -> Iterable[str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
@@ -77,21 +77,21 @@ class ReplicaMemory:
         self,
         id: DeploymentId,
         here: MemberNode,
-        replication: Replication,
+        sync: DocumentSync,
         view: Callable[[], ClusterView],
         newcomers: set[Slot],
         starting_first: StartFirst,
     ) -> None:
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._view = view
         self._newcomers = newcomers
         self._starting_first = starting_first
         self._runs: dict[Slot, _Run] = {}
 
     def measured(self, sample: MemorySample) -> None:
-        here, state = self._node, self._replication.state
+        here, state = self._node, self._sync.state
         if not self._runs and not state.promises_of(here.node):
             return
         self.follow_containers()
@@ -99,17 +99,17 @@ class ReplicaMemory:
         for run in self._runs.values():
             run.used_bytes = sample.containers.get(run.container.id)
             run.peak_bytes = max(run.peak_bytes, run.used_bytes or 0)
-        if not self._replication.is_synced or self._replication.failure or here.is_expelled:
+        if not self._sync.is_synced or self._sync.failure or here.is_expelled:
             return
         if records := [record for own in state.promises_of(here.node) if (record := self._new_record(state, own))]:
-            draft = self._replication.document.draft()
+            draft = self._sync.document.draft()
             for record in records:
                 draft.record_memory(record)
-            self._replication.write(draft, here.clock.now)
+            self._sync.write(draft, here.clock.now)
 
     def arriving(self, own: Promise) -> MemoryNeed:
         """Return what the replica of this node's promise may take beyond the last measurement."""
-        state, sample = self._replication.state, self._node.advertising.memory_sample
+        state, sample = self._sync.state, self._node.advertising.memory_sample
         if sample is None or not _keeps_running(state, own):
             return NO_NEED
         run = self._runs.get(own.slot)
@@ -128,7 +128,7 @@ class ReplicaMemory:
 
     def follow_containers(self) -> None:
         """Note the containers that have started, and tell the kernel which of them to kill first."""
-        here, state, now = self._node, self._replication.state, self._node.clock.now
+        here, state, now = self._node, self._sync.state, self._node.clock.now
         if here.advertising.memory_sample is None:
             return
         promised = {own.slot: state.promised(own) for own in state.promises_of(here.node)}
@@ -157,7 +157,7 @@ class ReplicaMemory:
 
     def _report_failure(self, error: str) -> None:
         message = f"cannot change the OOM score of a new container: {error}"
-        self._node.events.tell("container", message, deployment=self._replication.state.name)
+        self._node.events.tell("container", message, deployment=self._sync.state.name)
 
     def _new_record(self, state: State, own: Promise) -> MemoryRecord | None:
         run, instance = self._runs.get(own.slot), own.generation.instance

@@ -48,7 +48,7 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, PromiseState, State
@@ -78,7 +78,7 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.deployments.scheduling.handover import Handover
+from gary.core.deployments.scheduling.handover import SlotHandovers
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
@@ -113,23 +113,23 @@ class SlotSupervisor:
     """
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, replication: Replication, drains: Drains, renumbering: Renumbering
+        self, id: DeploymentId, here: MemberNode, sync: DocumentSync, drains: Drains, renumbering: Renumbering
     ) -> None:
         self.restart_states: dict[Slot, RestartState] = {}
         self.stopped_for_now: Mapping[Slot, str] = {}
         """The slots that a backup or restore keeps stopped, with the reasons. A restart of the agent ends that."""
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._drains = drains
         self._renumbering = renumbering
         self._operations = ContainerOperations(id, here)
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
-        self._outages = Outages(here, lambda: replication.is_synced_with_all)
+        self._outages = Outages(here, lambda: sync.is_synced_with_all)
         self._manual_stops = ManualStops(id, here, self._operations)
         self._dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
-        self._unconfirmed = UnconfirmedSlots(replication.durable_promises)
+        self._unconfirmed = UnconfirmedSlots(sync.durable_promises)
         self._ran_on_hold: set[Slot] = set()
         """The slots that were running while this node was on hold. They are restarted as usual."""
         self._last_errors: dict[Slot, str] = {}
@@ -140,7 +140,7 @@ class SlotSupervisor:
         self.newcomers, self.starting_first = self._operations.newcomers, self._updater.starting_first
         self.freezer = Freezer(id, here)
         self.kept = KeptContainers(id, here)
-        self.handover = Handover(here)
+        self.handover = SlotHandovers(here)
         self.one_offs = OneOffs(id, here)
         self.take_over: TakeOverSteps | None = None
         """The steps of a take-over from Docker Compose, while this node performs one."""
@@ -148,7 +148,7 @@ class SlotSupervisor:
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot, except one-off and stopped ones."""
         listed: Iterator[Container] = map(self.freezer.corrected, self._node.engines.containers(self._id))
-        if self.kept.is_in_use(state := self._replication.state):
+        if self.kept.is_in_use(state := self._sync.state):
             listed = self.kept.as_supervised(state, listed)
         return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self._schedules.is_removed(c))
 
@@ -232,7 +232,7 @@ class SlotSupervisor:
             self._ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
         if self._unconfirmed.slots:
             is_refusing = bool(self._node.cluster.refused_members(state))
-            is_synced = self._replication.is_synced_with_all
+            is_synced = self._sync.is_synced_with_all
             self._unconfirmed.observe(containers, now, wake_up, is_refusing=is_refusing, is_synced=is_synced)
         stopped = self._observe_manual_stops(state, containers)
         own_slots, paused = set(), self.paused(state)
@@ -279,7 +279,7 @@ class SlotSupervisor:
         self._operations.retain(own_slots)
         self._manual_stops.retain(own_slots - paused.keys())
         self._schedules.retain(own_slots)
-        self._updater.retain(state, own_slots, is_on_disk=not self._replication.unwritten)
+        self._updater.retain(state, own_slots, is_on_disk=not self._sync.unwritten)
         self._outages.observe_engines(state)
         own = state.promises_of(self._node.node)
         self._node.failures.observe(
@@ -374,7 +374,7 @@ class SlotSupervisor:
                     promise,
                     containers,
                     draft,
-                    is_synced_with_all=self._replication.is_synced_with_all,
+                    is_synced_with_all=self._sync.is_synced_with_all,
                 )
             container = promised_container(state, containers, promise)
             if stated.state is PromiseState.WITHDRAWN:
@@ -405,11 +405,7 @@ class SlotSupervisor:
         service = state.promised(promise)
         if service is None or stated != promise or not self._schedules.is_ready(state, promise):
             return False
-        if (
-            promise.boot_epoch != self._node.boot_epoch
-            or not self._replication.is_synced_with_all
-            or self._node.is_expelled
-        ):
+        if promise.boot_epoch != self._node.boot_epoch or not self._sync.is_synced_with_all or self._node.is_expelled:
             return False
         is_engine_up = engine_down_since(self._node, state, promise) is None
         return is_engine_up and not self._is_start_blocked(state, view, promise.slot, service)
@@ -608,14 +604,14 @@ class SlotSupervisor:
         slot, the record that its data is on this node must be on disk too. A scheduled run starts only if the whole
         document is on disk, or a crash could repeat it.
         """
-        replication, state = self._replication, self._replication.state
-        if not replication.is_synced:
+        sync, state = self._sync, self._sync.state
+        if not sync.is_synced:
             return  # Another node may have started these slots meanwhile.
-        durable_promises, durable_homes = replication.durable_promises, replication.durable_homes
+        durable_promises, durable_homes = sync.durable_promises, sync.durable_homes
         if self.kept.is_in_use(state):  # This evaluation may have moved or withdrawn a promise.
             self.kept.observe(state, view, self._displaced(state))
             containers = self.containers()
-        seen, paused, is_on_disk = dict(containers), self.paused(state), not replication.unwritten
+        seen, paused, is_on_disk = dict(containers), self.paused(state), not sync.unwritten
         unwanted = frozenset(slot for slot in containers if self.is_elsewhere(state, view, slot))
         for slot in paused.keys() & seen.keys() - unwanted:
             seen[slot] = [container for container in seen[slot] if not self._awaits_lease(state, container)]
@@ -777,7 +773,7 @@ class SlotSupervisor:
 
     def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
         """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
-        return not state.has_data(slot) and uses_data(state, slot) and not self._replication.is_synced_with_all
+        return not state.has_data(slot) and uses_data(state, slot) and not self._sync.is_synced_with_all
 
     def _is_start_blocked(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
         """Whether the container must wait for a dependency, its image, its files or its network before it starts."""

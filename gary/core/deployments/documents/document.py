@@ -139,7 +139,7 @@ from gary.core.deployments.documents.fact_values import (
     unpack,
 )
 from gary.core.deployments.documents.state import (
-    Role,
+    MemberRole,
     State,
 )
 from gary.core.deployments.drills.drill_records import decode_drill
@@ -253,7 +253,7 @@ class Document:
         registers = self._decoded.of_kind
         members = dict(registers(MEMBERS, read_membership))
         # A node that returns with an old document may make a promise before it learns that it has left.
-        left = {node for node, membership in members.items() if membership.role is Role.LEFT}
+        left = {node for node, membership in members.items() if membership.role is MemberRole.LEFT}
         promises = (promise for promise in registers(PROMISES, read_promise) if promise.node not in left)
         known = dict(registers(SPECS, read_spec))
         format = max(registers(FORMATS, read_format), default=formats.FIRST)

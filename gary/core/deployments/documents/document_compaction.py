@@ -50,7 +50,7 @@ from gary.core.deployments.documents.document_entries import (
 )
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import NOBODY, generation_in, is_finished, role_in, rollback_targets_in
-from gary.core.deployments.documents.state import GONE, Role, State
+from gary.core.deployments.documents.state import GONE, MemberRole, State
 from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
 from gary.model.identity import Generation, NodeId, Slot, rendezvous
@@ -141,7 +141,7 @@ def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = 
         draft.rewrite_own_facts(facts, slots)
     role = _role(known, node)
     # A node that was removed meanwhile, or has lost the record that it left, has stale information about the others.
-    is_stale = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)
+    is_stale = role in GONE and not (role is _role(before.facts, node) is MemberRole.LEFT)
     for place, fact in _lasting(facts, before).items():
         if known.get(place) == fact or _is_own(place, fact, node):
             continue
@@ -171,7 +171,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
 
     def is_promised(place: Place, fact: Fact) -> bool:
         role = roles.get(_owner(place))
-        return role is not Role.LEFT and (role is not Role.FORGOTTEN or fact.epoch >= epoch)
+        return role is not MemberRole.LEFT and (role is not MemberRole.FORGOTTEN or fact.epoch >= epoch)
 
     latest: dict[str, Generation] = {}
     for place, fact in facts.items():
@@ -235,11 +235,11 @@ def _is_own(place: Place, fact: Fact, node: NodeId) -> bool:
         case "addresses" | "breaks" | "promises" | "subnets":
             return _owner(place) == node
         case "members":
-            return place[1] == node and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
+            return place[1] == node and role_in(place[1], fact.value) in (MemberRole.MEMBER, MemberRole.LEFT)
     return False
 
 
-def _role(facts: Facts, node: NodeId) -> Role | None:
+def _role(facts: Facts, node: NodeId) -> MemberRole | None:
     stated = facts.get((MEMBERS, node))
     return None if stated is None else role_in(node, stated.value)
 

@@ -24,7 +24,7 @@ from gary.core.deployments.documents.document_entries import MEMBERS, Fact
 from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
-from gary.core.deployments.documents.state import GONE, Role, State
+from gary.core.deployments.documents.state import GONE, MemberRole, State
 from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -61,7 +61,7 @@ class _DurabilityWait:
     holders: Future[tuple[NodeId, ...]]
 
 
-class Replication:
+class DocumentSync:
     """Writes a deployment's document to disk and syncs it with the other members.
 
     ``slots_here()``: the slots that have, or may have, a container on this node.
@@ -111,7 +111,7 @@ class Replication:
         """The nodes that accepted such an invitation, and therefore have all awaited changes."""
 
         membership = document.state.members.get(here.node)
-        has_left = is_restored and membership is not None and membership.role is Role.LEFT
+        has_left = is_restored and membership is not None and membership.role is MemberRole.LEFT
         self._leaving_heads: tuple[bytes, ...] = document.replica.heads() if has_left else ()
         """The changes that a member must have to know that this node is leaving. Empty if it is not leaving."""
         self._dismissed_by: set[NodeId] = set()
@@ -511,7 +511,7 @@ class Replication:
         membership = self.state.members.get(node)
         if membership is None:
             self._send_acquaintance(node, asks=True)
-        elif membership.role is Role.FORGOTTEN:
+        elif membership.role is MemberRole.FORGOTTEN:
             self._dismiss(node)  # If it has removed this node too, it replies with a proof.
 
     def _send_acquaintance(self, node: NodeId, *, asks: bool) -> None:
@@ -561,7 +561,7 @@ class Replication:
         - This node has a newer generation. ``sender`` may be the one that was cut off, and would undo that command.
         """
         own, theirs = self._membership_of(self._node.node), self.state.members.get(sender)
-        if theirs is not None and theirs.role is not Role.MEMBER and not self.is_leaving:
+        if theirs is not None and theirs.role is not MemberRole.MEMBER and not self.is_leaving:
             self._send_acquaintance(sender, asks=True)
             return False
         if own is None or not self.is_peer(sender):

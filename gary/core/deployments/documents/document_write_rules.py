@@ -5,7 +5,7 @@ from __future__ import annotations
 from crdt import Permit
 from gary.core.deployments.documents.document_entries import CARRIED, EPOCH, META, decode_carried, decode_number
 from gary.core.deployments.documents.fact_values import granter_of, role_in
-from gary.core.deployments.documents.state import Role
+from gary.core.deployments.documents.state import MemberRole
 from gary.model.identity import NODE_ID_SIZE_BYTES, NodeId
 
 
@@ -84,6 +84,6 @@ def _permit_membership(author: NodeId, subject: NodeId, before: bytes | None, af
     role, was = role_in(subject, after), None if before is None else role_in(subject, before)
     if role is None or (before is not None and was is None):
         return "invalid membership entry"
-    if role is Role.FORGOTTEN or (role is Role.INVITED and was is not Role.MEMBER):
+    if role is MemberRole.FORGOTTEN or (role is MemberRole.INVITED and was is not MemberRole.MEMBER):
         return None
     return "cannot change another node's membership in this way: only the node itself may"

@@ -73,10 +73,8 @@ from gary.core.deployments.documents.fact_values import (
 )
 from gary.core.deployments.documents.state import (
     Grant,
-    Home,
-    Move,
+    MemberRole,
     Promise,
-    Role,
     Rollback,
     State,
     TerminalStatus,
@@ -107,7 +105,7 @@ from gary.core.deployments.volumes.move_records import (
     encode_reply,
 )
 from gary.core.deployments.volumes.take_over_records import TakeOver, encode_take_over
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.replication.failover.records import GroupEntry, encode_entry
 from gary.model import roles
 from gary.model.identity import Claim, Generation, NodeId, Slot
@@ -173,7 +171,7 @@ class Draft:
             is_kept = promised is not None and (slot_at(slot) in slots or not is_finished(promise, promised))
             endpoint = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
             is_kept = is_kept or (endpoint is not None and endpoint.value != DELETED_ENDPOINT)
-            is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
+            is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (MemberRole.MEMBER, MemberRole.LEFT)
             if is_kept or is_member or place[0] == SUBNETS:
                 self._writes[place] = fact.value
 
@@ -221,22 +219,22 @@ class Draft:
 
     def stay(self, inviter: NodeId) -> None:
         """Record that this node is a member of the deployment and stores its document."""
-        self._writes[MEMBERS, self._node] = pack([Role.MEMBER, inviter])
+        self._writes[MEMBERS, self._node] = pack([MemberRole.MEMBER, inviter])
 
     def leave(self) -> None:
-        self._writes[MEMBERS, self._node] = pack([Role.LEFT, self._node])
+        self._writes[MEMBERS, self._node] = pack([MemberRole.LEFT, self._node])
         self.invalidate_promises()
 
     def invite(self, node: NodeId) -> None:
-        self._writes[MEMBERS, node] = pack([Role.INVITED, self._node])
+        self._writes[MEMBERS, node] = pack([MemberRole.INVITED, self._node])
 
     def invite_owner(self, node: NodeId) -> None:
         """Invite a node that has data from an earlier deploy, so that it reports the slots (see ``State.unheard``)."""
-        self._writes[MEMBERS, node] = pack([Role.INVITED, node])
+        self._writes[MEMBERS, node] = pack([MemberRole.INVITED, node])
 
     def forget(self, node: NodeId, *, is_unheard: bool = False) -> None:
         """Remove a member that has been down too long. ``is_unheard``: slots still wait for its data."""
-        self._writes[MEMBERS, node] = pack([Role.FORGOTTEN, node if is_unheard else self._node])
+        self._writes[MEMBERS, node] = pack([MemberRole.FORGOTTEN, node if is_unheard else self._node])
 
     def promise(self, promise: Promise) -> None:
         assert promise.node == self._node
@@ -255,7 +253,7 @@ class Draft:
             ]
         )
 
-    def settle(self, home: Home) -> None:
+    def settle(self, home: HomeRecord) -> None:
         """Record that a slot's data is on this node.
 
         A node that missed a removal returns with the old document, whose entry may win the merge. So the record also
@@ -283,7 +281,7 @@ class Draft:
             [claim.name, claim.index, claim.node, claim.since, claim.turn]
         )
 
-    def move(self, move: Move) -> None:
+    def move(self, move: MoveOrder) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = pack([move.turn, move.to])
 
     def take_over(self, record: TakeOver) -> None:

@@ -21,14 +21,12 @@ from gary.core.deployments.documents.document_entries import (
 from gary.core.deployments.documents.state import (
     DocumentMember,
     Grant,
-    Home,
-    Move,
+    MemberRole,
     Promise,
     PromiseState,
-    Role,
     Rollback,
-    Stage,
     TerminalStatus,
+    UpdateStage,
     UpdateStatus,
 )
 from gary.core.deployments.networks.addresses import (
@@ -45,7 +43,7 @@ from gary.core.deployments.networks.addresses import (
 from gary.core.deployments.networks.routing import decode_routing, valid_ports
 from gary.core.deployments.volumes.data_findings import DataFinding, decode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.model import roles
 from gary.model.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
 from gary.spec import Spec
@@ -79,7 +77,7 @@ def lamport_in(raw: bytes) -> int:
         return 0
 
 
-def role_in(node: NodeId, raw: bytes) -> Role | None:
+def role_in(node: NodeId, raw: bytes) -> MemberRole | None:
     """Return the role in an encoded membership entry, or None if it is malformed."""
     try:
         return read_membership(node, raw)[1].role
@@ -111,7 +109,7 @@ def generation_in(place: Place, fact: Fact) -> Generation | None:
 def rollback_targets_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
     """Return the older generations whose specs an unfinished update or a rollback entry needs; empty for others."""
     try:
-        if place[0] == TRIALS and (status := read_update_status(place[1], fact.value)).stage is not Stage.OVER:
+        if place[0] == TRIALS and (status := read_update_status(place[1], fact.value)).stage is not UpdateStage.OVER:
             return status.replaces, status.before
         return (read_rollback(place[1], fact.value).before,) if place[0] == ROLLBACKS else ()
     except UNREADABLE:
@@ -176,7 +174,9 @@ def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
     if not isinstance(role, str):
         raise TypeError("invalid member role: expected a string")
     # A node with a role that this Gary version does not know counts as a member.
-    return _node(key), DocumentMember(Role(role) if role in set(Role) else Role.MEMBER, _node(inviter))
+    return _node(key), DocumentMember(
+        MemberRole(role) if role in set(MemberRole) else MemberRole.MEMBER, _node(inviter)
+    )
 
 
 def read_promise(key: str, raw: bytes) -> Promise:
@@ -232,18 +232,18 @@ def later_fields(promise: Promise) -> list[Any]:
     ]
 
 
-def read_home(key: str, raw: bytes) -> Home:
+def read_home(key: str, raw: bytes) -> HomeRecord:
     node, _, slot = key.partition("/")
     turn, since, sources, host, *_ = unpack(raw)
-    return Home(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
+    return HomeRecord(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
 
 
-def read_copy_of_home(key: str, raw: bytes) -> Home:
+def read_copy_of_home(key: str, raw: bytes) -> HomeRecord:
     node, _, slot = key.split("/", 2)
     return read_home(f"{node}/{slot}", raw)
 
 
-def latest_homes(homes: Sequence[Home]) -> tuple[Home, ...]:
+def latest_homes(homes: Sequence[HomeRecord]) -> tuple[HomeRecord, ...]:
     ordered = sorted(homes, key=lambda home: (home.node, home.slot, home.turn, home.since, len(home.sources)))
     return tuple({(home.node, home.slot): home for home in ordered}.values())
 
@@ -281,7 +281,7 @@ def read_update_status(key: str, raw: bytes) -> UpdateStatus:
     generation, replaces, before, stage, reason, *_ = unpack(raw)
     generation, replaces, before = (Generation.parse(str(text)) for text in (generation, replaces, before))
     return UpdateStatus(
-        _node(node), _slot(slot), generation, replaces, before, Stage(stage), str(reason)[:REASON_LENGTH_MAX]
+        _node(node), _slot(slot), generation, replaces, before, UpdateStage(stage), str(reason)[:REASON_LENGTH_MAX]
     )
 
 
@@ -292,10 +292,10 @@ def read_rollback(key: str, raw: bytes) -> Rollback:
     return Rollback(_node(node), service, origin, before, str(reason)[:REASON_LENGTH_MAX])
 
 
-def read_move(key: str, raw: bytes) -> Move:
+def read_move(key: str, raw: bytes) -> MoveOrder:
     _, _, slot = key.partition("/")
     turn, to, *_ = unpack(raw)
-    return Move(_slot(slot), _count(turn), _node(to) if to else "")
+    return MoveOrder(_slot(slot), _count(turn), _node(to) if to else "")
 
 
 def read_range(key: str, raw: bytes) -> RangeClaim:

@@ -11,9 +11,10 @@ their nodes as homes, because the slot may have moved since the copy was last sy
 from __future__ import annotations
 
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Move, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.home_nodes import GUESSED_TURN
+from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.model import formats
 
 
@@ -38,4 +39,4 @@ def bind_stopped_slots(state: State, view: ClusterView, draft: Draft) -> None:
         node = max(each.claim for each in ran).node
         is_informed = all(member in view.alive for member in state.holders if member != node)
         if is_informed and state.has_data(slot) and (node, slot) not in state.releases:
-            draft.move(Move(slot, GUESSED_TURN, node))
+            draft.move(MoveOrder(slot, GUESSED_TURN, node))

@@ -37,9 +37,7 @@ from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.volumes.take_over_records import TakeOver, unfinished
-from gary.core.deployments.volumes.volume_locations import Home as Home
-from gary.core.deployments.volumes.volume_locations import Location, VolumeLocations
-from gary.core.deployments.volumes.volume_locations import Move as Move
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, VolumeLocations
 from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats, roles
 from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
@@ -56,7 +54,7 @@ UNASSIGNED_MAX = 128
 _NUMBER = re.compile(r"[1-9][0-9]{0,8}")
 
 
-class Role(StrEnum):
+class MemberRole(StrEnum):
     """A node's membership in a deployment.
 
     ``invited``: another member has invited it. ``member``: it has confirmed. ``left``: it has left voluntarily.
@@ -69,7 +67,7 @@ class Role(StrEnum):
     FORGOTTEN = "forgotten"
 
 
-GONE = (Role.LEFT, Role.FORGOTTEN)
+GONE = (MemberRole.LEFT, MemberRole.FORGOTTEN)
 
 
 class PromiseState(StrEnum):
@@ -148,7 +146,7 @@ class TerminalStatus:
     reason: str = ""
 
 
-class Stage(StrEnum):
+class UpdateStage(StrEnum):
     """The stage of a slot's update. Within one generation it only advances, in this order."""
 
     OPEN = "open"
@@ -169,7 +167,7 @@ class UpdateStatus:
     generation: Generation
     replaces: Generation
     before: Generation
-    stage: Stage
+    stage: UpdateStage
     reason: str = ""
 
 
@@ -188,7 +186,7 @@ class Rollback:
 class DocumentMember:
     """A node's membership entry. ``inviter``: the node that added it, or the node itself (see ``State.unheard``)."""
 
-    role: Role
+    role: MemberRole
     inviter: NodeId
 
 
@@ -221,8 +219,8 @@ class State:
 
     specs: Mapping[Generation, Spec] = field(default_factory=dict)
     superseded: frozenset[Generation] = frozenset()
-    homes: tuple[Home, ...] = ()
-    moves: tuple[Move, ...] = ()
+    homes: tuple[HomeRecord, ...] = ()
+    moves: tuple[MoveOrder, ...] = ()
     sends: tuple[DataMove, ...] = ()
     receives: tuple[MoveReply, ...] = ()
     groups: tuple[GroupEntry, ...] = ()
@@ -386,7 +384,7 @@ class State:
         return (home is not None and home.node != promise.node, *promise.precedence)
 
     @cached_property
-    def latest_moves(self) -> Mapping[Slot, Move]:
+    def latest_moves(self) -> Mapping[Slot, MoveOrder]:
         """The latest move command for each slot that an operator has moved to another node."""
         return {move.slot: move for move in sorted(self.moves, key=lambda move: (move.turn, move.to))}
 
@@ -396,7 +394,7 @@ class State:
         return VolumeLocations(self, proven)
 
     @cached_property
-    def home_by_slot(self) -> Mapping[Slot, Home]:
+    def home_by_slot(self) -> Mapping[Slot, HomeRecord]:
         """The ``recorded_homes``, except those of slots that an edit has given the data of another node."""
         homes = self.recorded_homes
         if not self.located and len({home.node for home in self.homes}) < 2:
@@ -409,12 +407,12 @@ class State:
         }
 
     @cached_property
-    def recorded_homes(self) -> Mapping[Slot, Home]:
+    def recorded_homes(self) -> Mapping[Slot, HomeRecord]:
         """The record of which node has each stateful slot's data.
 
         If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
         """
-        found: dict[Slot, Home] = {}
+        found: dict[Slot, HomeRecord] = {}
         for home in sorted(self.homes, key=lambda home: (-home.turn, home.since, home.node)):
             if home.slot not in found and home.turn >= self._turn(home.slot):
                 found[home.slot] = home
@@ -477,7 +475,7 @@ class State:
         """Whether the slot belongs to a replicated group whose home is another node than ``node``."""
         return bool(self.groups) and self._group_homes.get(slot, node) != node
 
-    def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
+    def data_at(self, node: NodeId) -> Mapping[Slot, HomeRecord]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""
         own = (home for home in self.homes if home.node == node and home.slot in self.home_by_slot)
         return {home.slot: home for home in own if home.turn >= self._turn(home.slot)}
@@ -582,7 +580,7 @@ class State:
         running.update(
             status.replaces
             for status in self.trials
-            if status.stage is Stage.OPEN
+            if status.stage is UpdateStage.OPEN
             and any(item.node == status.node for item in self.active_promises.get(status.slot, ()))
         )
         generations = self.specs.keys() & {*running, self.effective}
@@ -758,7 +756,7 @@ class State:
     def last_update_statuses(self) -> Mapping[Slot, UpdateStatus]:
         """The most recent update status of each slot: the highest generation, then the most advanced stage."""
         stages, living = (
-            list(Stage),
+            list(UpdateStage),
             (status for status in self.trials if status.generation.instance not in self.removed),
         )
         in_order = sorted(living, key=lambda status: (status.generation.order, stages.index(status.stage), status.node))
@@ -768,7 +766,9 @@ class State:
     def failed_updates(self) -> tuple[UpdateStatus, ...]:
         """The update statuses of the slots whose update to the current generation has failed."""
         last = self.last_update_statuses.values()
-        return tuple(status for status in last if status.stage is Stage.FAILED and status.generation == self.effective)
+        return tuple(
+            status for status in last if status.stage is UpdateStage.FAILED and status.generation == self.effective
+        )
 
     @cached_property
     def rolled_back(self) -> Mapping[str, Rollback]:
@@ -822,7 +822,7 @@ class State:
 
         Gossip reports these nodes first, but forgets a node that is down for days. The document keeps them.
         """
-        named = (Role.INVITED, Role.FORGOTTEN)
+        named = (MemberRole.INVITED, MemberRole.FORGOTTEN)
         return frozenset(
             node for node, member in self.members.items() if member.role in named and member.inviter == node
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.generations.adjustments import MERGE, due_merge
 from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
@@ -35,14 +35,14 @@ class AutomaticDeploys:
         self,
         id: DeploymentId,
         here: MemberNode,
-        replication: Replication,
+        sync: DocumentSync,
         view: Callable[[], ClusterView],
         pending: PendingDeploy | None,
     ) -> None:
         self.pending = pending
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._view = view
         self._due_since: float | None = None
         self._refused: Spec | None = None
@@ -51,52 +51,52 @@ class AutomaticDeploys:
         """What the last search for a merge depended on."""
 
     def apply_pending(self, now: float) -> None:
-        state, pending = self._replication.state, self.pending
+        state, pending = self._sync.state, self.pending
         if pending is None or state.effective is None:
             return
         if pending.generation not in state.specs and state.effective.order < pending.generation.order:
-            draft = self._replication.document.draft()
+            draft = self._sync.document.draft()
             add_generation(draft, state, self._view(), pending.generation, pending.spec, self._cause("deploy"))
-            self._replication.write(draft, now)
+            self._sync.write(draft, now)
             message = "the pending deploy was applied: all nodes of the deployment now support it"
         else:
             message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
-        self._node.events.tell("deploy", message, deployment=self._replication.state.name)
+        self._node.events.tell("deploy", message, deployment=self._sync.state.name)
         # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
-        self._replication.write_local((stored_records.drop_waiting(self._id),))
+        self._sync.write_local((stored_records.drop_waiting(self._id),))
         self.pending = None
 
     def merge(self, now: float) -> None:
         """Apply the commands that the current generation has missed, before any container follows that generation."""
-        state, here = self._replication.state, self._node
+        state, here = self._sync.state, self._node
         inputs = state.effective, state.adjustments, state.restores, len(state.specs)
         if inputs == self._merged or not (state.adjustments or state.restores) or here.is_expelled:
             return
         self._merged = inputs
         if (due := due_merge(state)) is None:
             return
-        draft, generation = self._replication.document.draft(), self._next_generation(MERGE)
+        draft, generation = self._sync.document.draft(), self._next_generation(MERGE)
         add_generation(draft, state, self._view(), generation, due.spec, self._cause(MERGE))
         for record in due.applied:
             draft.adjust(replace(record, generation=generation))
-        self._replication.write(draft, now)
-        number = self._replication.state.number(generation)
+        self._sync.write(draft, now)
+        number = self._sync.state.number(generation)
         message = f"generation {number} merges the changes of nodes that had not received each other's"
         here.events.tell("deploy", message, deployment=state.name)
 
     def _next_generation(self, action: str) -> Generation:
-        state, here = self._replication.state, self._node
+        state, here = self._sync.state, self._node
         assert state.effective is not None
         return Generation(state.effective.instance, clock_for(action, state, here.clock.wall_s()), here.node)
 
     def roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
-        state = self._replication.state
-        may_be_due = (state.failed_updates or state.rolled_back) and self._replication.is_synced
+        state = self._sync.state
+        may_be_due = (state.failed_updates or state.rolled_back) and self._sync.is_synced
         due = rollback_plan(state, self._view()) if may_be_due and not self._node.is_expelled else None
         if due is None:
             return False
-        draft = self._replication.document.draft()
+        draft = self._sync.document.draft()
         add_generation(draft, state, self._view(), due.generation, due.spec, self._cause("automatic rollback"))
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
@@ -104,8 +104,8 @@ class AutomaticDeploys:
                 f"rolling back service {rollback.service} to generation {state.number(rollback.before)}: "
                 f"{rollback.reason}"
             )
-            self._node.events.tell("deploy", message, deployment=self._replication.state.name)
-        self._replication.write(draft, now)
+            self._node.events.tell("deploy", message, deployment=self._sync.state.name)
+        self._sync.write(draft, now)
         return True
 
     def _cause(self, action: str) -> Cause:
@@ -117,13 +117,13 @@ class AutomaticDeploys:
         The first member in rendezvous order writes at once. Each next one waits ``STEP_IN_S`` longer, and writes only
         if no member has done so.
         """
-        state = self._replication.state
+        state = self._sync.state
         self._add_seed(now)
-        if not state.secrets or not self._replication.is_synced or self._node.is_expelled:
+        if not state.secrets or not self._sync.is_synced or self._node.is_expelled:
             return
         assert state.spec is not None
         assert state.effective is not None
-        here, view, draft = self._node, self._view(), self._replication.document.draft()
+        here, view, draft = self._node, self._view(), self._sync.document.draft()
         members = live_members(state, view)
         self._report_objections()
         spec = with_newer_values(state.spec, here.secrets.values_for(state))
@@ -153,18 +153,18 @@ class AutomaticDeploys:
             message = f"generation {state.number(state.effective) + 1} applies {change}"
         here.events.tell("deploy", message, deployment=state.name)
         if draft:
-            self._replication.write(draft, now)
+            self._sync.write(draft, now)
 
     def _add_seed(self, now: float) -> None:
         """In the document of a secret, write the seed for its tokens once one is needed."""
-        document = self._replication.document
+        document = self._sync.document
         if document.state.value is not None and not self._node.secrets.access(document).tokens:
             draft = document.draft()
             draft.add_seed(self._node.random_bytes(SEED_SIZE_BYTES))
-            self._replication.write(draft, now)
+            self._sync.write(draft, now)
 
     def _report_objections(self) -> None:
-        state = self._replication.state
+        state = self._sync.state
         before, self._objections = self._objections, self._node.secrets.objections(state)
         for name, objection in sorted(self._objections.items() - before.items()):
             message = f"{state.name} gets no new values of secret {name}: {objection}"

@@ -9,7 +9,7 @@ from typing import Final
 from gary import spec as specs
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
-from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage
 from gary.core.deployments.generations.adjustments import COMMANDS, MERGE, adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
@@ -88,7 +88,7 @@ def current_outcome(state: State, view: ClusterView) -> Outcome:
     if state.failed_updates or any(own and all(_has_failed(state, p) for p in own) for own in current.values()):
         return Outcome.FAILED
     statuses = state.last_update_statuses.values()
-    is_updating = any(status.stage is Stage.OPEN and status.generation == state.effective for status in statuses)
+    is_updating = any(status.stage is UpdateStage.OPEN and status.generation == state.effective for status in statuses)
     has_run = (
         any(p.once_healthy for p in own) or state.has_completed(slot, view.node) for slot, own in current.items()
     )

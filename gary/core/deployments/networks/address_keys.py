@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from gary import spec as specs
-from gary.core.deployments.documents.state import PromiseState, Stage, State
+from gary.core.deployments.documents.state import PromiseState, State, UpdateStage
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Order, Service
 
@@ -37,7 +37,7 @@ def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service |
     """Return the address keys that ``node`` needs for ``slot``: for its current, previous and next container."""
     promise, status = state.promise(node, slot), state.update_status_of(node, slot)
     versions = []
-    if status is not None and status.stage is not Stage.OVER and status.replaces in state.specs:
+    if status is not None and status.stage is not UpdateStage.OVER and status.replaces in state.specs:
         versions.append(state.specs[status.replaces].service(service_of(slot)))
     if promise is None or promise.state is PromiseState.WITHDRAWN or not state.is_current(promise):
         versions.append(state.service(slot))

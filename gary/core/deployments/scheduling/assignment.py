@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import BootEpochs, ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import is_movable, writes_data
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
@@ -354,7 +354,7 @@ def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeI
 
 def live_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
     """Return the live nodes that have confirmed that they store the deployment's document, sorted."""
-    return tuple(node for node in state.holders if node in view.alive and state.members[node].role is Role.MEMBER)
+    return tuple(node for node in state.holders if node in view.alive and state.members[node].role is MemberRole.MEMBER)
 
 
 def staying_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:

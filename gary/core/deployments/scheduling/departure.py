@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import GONE, Role, State
+from gary.core.deployments.documents.state import GONE, MemberRole, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
@@ -32,21 +32,21 @@ class Departure:
         self,
         id: DeploymentId,
         here: MemberNode,
-        replication: Replication,
+        sync: DocumentSync,
         supervisor: SlotSupervisor,
         view: Callable[[], ClusterView],
     ) -> None:
         self.without_document: set[NodeId] = set()
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._supervisor = supervisor
         self._view = view
         self._idle_since: float | None = None
 
     @property
     def _state(self) -> State:
-        return self._replication.document.state
+        return self._sync.document.state
 
     def record_membership(self, state: State, draft: Draft) -> None:
         """Record that this node is a member of the deployment, if the document does not show it yet."""
@@ -54,7 +54,7 @@ class Departure:
         if membership is None:
             # The document lists this host's previous node id, which was lost with its disk.
             draft.stay(self._node.node)
-        elif membership.role is Role.INVITED:
+        elif membership.role is MemberRole.INVITED:
             # Two members invited this node, and the second invitation overwrote its reply to the first.
             draft.stay(membership.inviter)
 
@@ -79,7 +79,7 @@ class Departure:
     def cancel(self) -> None:
         """Stop leaving, because this node is needed again."""
         self._idle_since = None
-        self._replication.cancel_leaving()
+        self._sync.cancel_leaving()
 
     def consider(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
@@ -88,7 +88,7 @@ class Departure:
         member, and keeps publishing the deployment's ports.
         """
         is_leaving = self._node.advertising.is_leaving
-        is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited
+        is_in_use = bool(containers) or self._supervisor.is_busy or self._sync.is_awaited
         is_in_use = is_in_use or self._node.replicator.has_unlisted_copy(self._id)
         is_in_use = is_in_use or bool(run_data_on(self._state, self._node.node))
         is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
@@ -121,11 +121,11 @@ class Departure:
 
     def leave(self, now: float) -> None:
         """Record that this node leaves the deployment. The document is deleted once the other members know."""
-        if not self._replication.is_leaving:
-            draft = self._replication.document.draft()
+        if not self._sync.is_leaving:
+            draft = self._sync.document.draft()
             draft.leave()
-            self._replication.write(draft, now)
-            self._replication.begin_leaving(now)
+            self._sync.write(draft, now)
+            self._sync.begin_leaving(now)
 
     def is_gone(self, state: State) -> bool:
         """Whether the document shows that this node has left the deployment or was removed from its members.
@@ -146,11 +146,11 @@ class Departure:
         staying = (node for node in staying_members(state, view) if node != self._node.node)
         others = [node for node in staying if node not in self.without_document]
         if not others and not self._node.advertising.is_leaving:
-            draft = self._replication.document.draft()
+            draft = self._sync.document.draft()
             draft.stay(self._node.node)
             self.cancel()
-            self._replication.write(draft, now)
+            self._sync.write(draft, now)
             return False
-        knowing = self._replication.members_aware_of_leaving().intersection(others)
+        knowing = self._sync.members_aware_of_leaving().intersection(others)
         needed = min(len(others), max(1, resilience(state, view)))
-        return not self._replication.unwritten and bool(others) and len(knowing) >= needed
+        return not self._sync.unwritten and bool(others) and len(knowing) >= needed

@@ -52,7 +52,7 @@ def has_replacement(state: State, view: ClusterView, slot: Slot) -> bool:
     )
 
 
-class Handover:
+class SlotHandovers:
     """The handovers of one deployment's slots from this node.
 
     ``anonymous``: the slots whose anonymous volumes on this host may hold data. ``is_rebalancing``: this node runs

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 
 from gary.core.deployments.documents.document_compaction import has_replaced_values
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, proof_of_instance, proofs
 from gary.core.deployments.node_interface import MemberNode
@@ -35,14 +35,14 @@ class Inviter:
         self,
         id: DeploymentId,
         here: MemberNode,
-        replication: Replication,
+        sync: DocumentSync,
         departure: Departure,
         view: Callable[[], ClusterView],
         evaluate: Callable[[float], None],
     ) -> None:
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._departure = departure
         self._view = view
         self._evaluate = evaluate
@@ -58,13 +58,13 @@ class Inviter:
         from which the replaced values of secrets are dropped first.
         """
         if not placement.invited:
-            if draft and self._replication.write(draft, now):
+            if draft and self._sync.write(draft, now):
                 self._node.advertising.publish_soon()
             return
 
         def invite(at: float) -> None:
-            state = self._replication.state
-            if state.is_removed or self._replication.document.epoch != epoch:
+            state = self._sync.state
+            if state.is_removed or self._sync.document.epoch != epoch:
                 return
             view = self._view()
             assignments, holding = current_assignments(state, view), live_members(state, view)
@@ -73,15 +73,15 @@ class Inviter:
                 if slots or not placed:
                     self._send(node, slots, b"" if node in holding else snapshot, waits_begun)
 
-        newcomers = placement.invited.keys() - live_members(self._replication.state, self._view())
-        if newcomers and has_replaced_values(self._replication.document):
-            self._replication.write(draft, now)
-            self._replication.begin_epoch(now)
-            draft = self._replication.document.draft()
-        self._replication.write(draft, now, invite)
+        newcomers = placement.invited.keys() - live_members(self._sync.state, self._view())
+        if newcomers and has_replaced_values(self._sync.document):
+            self._sync.write(draft, now)
+            self._sync.begin_epoch(now)
+            draft = self._sync.document.draft()
+        self._sync.write(draft, now, invite)
         # Take the snapshot now. By the time this write is on disk, the document may have newer changes that are not.
-        snapshot, waits_begun = self._replication.snapshot()
-        epoch = self._replication.document.epoch
+        snapshot, waits_begun = self._sync.snapshot()
+        epoch = self._sync.document.epoch
         self._node.advertising.publish_soon()
 
     def received_orphans(self, sender: NodeId, query: OrphanQuery, now: float) -> None:
@@ -90,7 +90,7 @@ class Inviter:
         The node is told that it may stop the containers that are healthy elsewhere or no longer in the spec. If others
         remain, it is invited to become a member, so that it can read its promises in the document.
         """
-        state, view, slots = self._replication.state, self._view(), query.slots
+        state, view, slots = self._sync.state, self._view(), query.slots
         if sender in live_members(state, view):
             self.consider_resending(sender, now, has_left=False)
             return
@@ -108,19 +108,19 @@ class Inviter:
             self._node.outbox.send(sender, Released(self._id, released, proofs(state, self._node.node, sender)))
         # The sender has proved that one of its applications may use this shared network or external secret.
         is_user = state.is_shared_resource and not slots
-        if not (vacant or is_user) or self._replication.unwritten or self._replication.refuse_if_too_old(sender):
+        if not (vacant or is_user) or self._sync.unwritten or self._sync.refuse_if_too_old(sender):
             return
-        draft = self._replication.document.draft()
+        draft = self._sync.document.draft()
         if sender not in state.holders:
             draft.invite(sender)
         self.write_and_invite(draft, Placement(invited={sender: ()}), now)
 
     def _is_proven(self, sender: NodeId, query: OrphanQuery) -> bool:
         """Whether ``sender`` may have the document. For a secret, what a revoked user knows is not enough."""
-        state, here = self._replication.state, self._node
+        state, here = self._sync.state, self._node
         if state.value is None:
             return is_proven(state, query.proofs, sender, here.node)
-        tokens = here.secrets.access(self._replication.document).tokens
+        tokens = here.secrets.access(self._sync.document).tokens
         return any(proof_of_instance(token, sender, here.node) in query.proofs for token in tokens)
 
     def consider_resending(self, node: NodeId, now: float, *, has_left: bool) -> None:
@@ -133,8 +133,8 @@ class Inviter:
         - A node that was invited again may have earlier promises. Its invitation should arrive soon. If it does not,
           the node gets the document and reads its promises there.
         """
-        self._replication.forget_proof(node)
-        state, view = self._replication.state, self._view()
+        self._sync.forget_proof(node)
+        state, view = self._sync.state, self._view()
         members = live_members(state, view)
         invited = [holder for holder in state.holders if holder in view.alive and state.promises_of(holder)]
         self._without_since = {
@@ -142,10 +142,10 @@ class Inviter:
         }
         if node not in members and node not in invited:
             return
-        if has_left or self._replication.is_leaving:
+        if has_left or self._sync.is_leaving:
             self._departure.without_document.add(node)
             self._evaluate(now)
-        if self._replication.is_leaving:
+        if self._sync.is_leaving:
             return
         has_lost_it = node in members and not has_left
         if has_lost_it or now >= self._without_since.setdefault(node, now) + NEWS_TIMEOUT_S:
@@ -155,12 +155,12 @@ class Inviter:
         """Send the deployment's document to a member that has lost it, so it can see which slots it must run."""
         if now - self._resent_at.get(member, -math.inf) < RESEND_INTERVAL_S:
             self._node.counters["given_again_refused"] += 1
-        elif not self._replication.unwritten and not self._replication.refuse_if_too_old(member):
+        elif not self._sync.unwritten and not self._sync.refuse_if_too_old(member):
             self._resent_at[member] = now
-            self._send(member, (), *self._replication.snapshot())
+            self._send(member, (), *self._sync.snapshot())
 
     def _send(self, node: NodeId, slots: tuple[Slot, ...], snapshot: bytes, waits_begun: int) -> None:
         invitation = Invitation(self._node.next_number(), self._id, slots, snapshot)
         if snapshot:
-            self._replication.snapshot_sent(invitation.id, node, waits_begun)
+            self._sync.snapshot_sent(invitation.id, node, waits_begun)
         self._node.outbox.send(node, invitation)

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gary.core.deployments.containers.kept_containers import keepers
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.renumbering import Renumbering
@@ -100,10 +100,10 @@ class Recruitment:
     """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations."""
 
     def __init__(
-        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, replication: Replication
+        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, sync: DocumentSync
     ) -> None:
         self._renumbering = renumbering
-        self._replication = replication
+        self._sync = sync
         self._deployment = deployment
         self._node = here
         self._waits = Timeouts().at(here.pace)
@@ -191,7 +191,7 @@ class Recruitment:
 
     def recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
         """Look for nodes to run the unassigned slots, unless this node is expelled, on hold or cannot write."""
-        if self._node.is_expelled or self._node.is_on_hold or self._replication.failure:
+        if self._node.is_expelled or self._node.is_on_hold or self._sync.failure:
             return Placement()
         placement, look_at = self._step(state, view, current_assignments(state, view), draft, now)
         wake_up.by(look_at)
@@ -304,7 +304,7 @@ class Recruitment:
 
     def _are_members_settled(self, state: State, view: ClusterView, now: float) -> bool:
         """Whether no member is about to join or to return."""
-        if self._call is not None or self._invited_until or not self._replication.is_synced:
+        if self._call is not None or self._invited_until or not self._sync.is_synced:
             return False
         absent = (node for node in state.holders if node not in view.alive)
         return all(now >= self._node.cluster.missing_since(node) + STEADY_S for node in absent)
@@ -433,7 +433,7 @@ class Recruitment:
 
     def _can_wait_for_witness(self, state: State, view: ClusterView, lost: NodeId) -> bool:
         """Whether ``lost`` was only a witness, the document survives another loss, and no command waits for a copy."""
-        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._replication.is_awaited
+        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._sync.is_awaited
 
     def _vacancy(self, state: State, view: ClusterView, assignment: SlotAssignment) -> Vacancy:
         slot = assignment.slot
@@ -617,7 +617,7 @@ class Recruitment:
         is_due = False
         for vacancy in unplaced:
             has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
-            has_declined |= bool(vacancy.barred) and not live_promises(self._replication.state, view, vacancy.slot)
+            has_declined |= bool(vacancy.barred) and not live_promises(self._sync.state, view, vacancy.slot)
             if vacancy.slot in self._last_resort:
                 self._last_resort.remove(vacancy.slot)
             elif has_declined or not view.faults.keys().isdisjoint(vacancy.unconnected):

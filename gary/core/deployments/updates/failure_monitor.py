@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State, UpdateStatus
+from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage, UpdateStatus
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -61,8 +61,8 @@ class UpdateMonitor:
             del self._pending[slot]
         if service is None or not is_monitored(service) or not is_wanted(state, view, slot):
             own = state.update_status_of(stated.node, slot)
-            if own is not None and own.stage is not Stage.OVER:
-                draft.record_update_status(replace(own, stage=Stage.OVER, reason=""))
+            if own is not None and own.stage is not UpdateStage.OVER:
+                draft.record_update_status(replace(own, stage=UpdateStage.OVER, reason=""))
             return None
         is_reached = state.is_current(stated) or slot in self._pending
         return update_status_for(state, before) if is_reached and not is_withdrawn else None
@@ -86,7 +86,7 @@ class UpdateMonitor:
         assert service is not None
         if failure := _failure(stated, restart_state) if is_current else self._pending[stated.slot].failure:
             # Keep the first reason, because each new one would be a write to the document.
-            return replace(status, stage=Stage.FAILED, reason=status.reason or failure)
+            return replace(status, stage=UpdateStage.FAILED, reason=status.reason or failure)
         if (
             not is_current
             or stated.state is not PromiseState.HEALTHY
@@ -96,7 +96,7 @@ class UpdateMonitor:
         over_at_s = now if restart_state.completed else restart_state.well_since_s + plan(state, service).monitor_s
         if now < over_at_s:
             wake_up.by(over_at_s)
-        return replace(status, stage=Stage.OVER, reason="") if now >= over_at_s and is_alone else status
+        return replace(status, stage=UpdateStage.OVER, reason="") if now >= over_at_s and is_alone else status
 
 
 def _failure(stated: Promise, restart_state: RestartState) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Promise, Stage, State, UpdateStatus
+from gary.core.deployments.documents.state import Promise, State, UpdateStage, UpdateStatus
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
@@ -32,12 +32,12 @@ def update_status_for(state: State, promise: Promise) -> UpdateStatus | None:
     assert effective is not None
     own, last = state.update_status_of(promise.node, slot), state.last_update_statuses.get(slot)
     if own is not None and own.generation == effective:
-        return None if own.stage is Stage.OVER else own
+        return None if own.stage is UpdateStage.OVER else own
     before = _last_good(state, slot, last)
     if before is None and state.is_current(promise):
         return None
     before = effective if service_of(slot) in state.rolled_back else before or promise.generation
-    status = UpdateStatus(promise.node, slot, effective, promise.generation, before, Stage.OPEN)
+    status = UpdateStatus(promise.node, slot, effective, promise.generation, before, UpdateStage.OPEN)
     return replace(status, replaces=own.replaces) if own is not None and state.is_current(promise) else status
 
 
@@ -49,7 +49,7 @@ def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generatio
         (promise.generation for promise in once_healthy), key=lambda generation: generation.order, default=None
     )
     if last is not None and (latest is None or latest.order <= last.generation.order):
-        if last.stage is not Stage.OVER:
+        if last.stage is not UpdateStage.OVER:
             return last.before
         latest = last.generation
     name = service_of(slot)

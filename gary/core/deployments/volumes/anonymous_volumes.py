@@ -18,12 +18,13 @@ from typing import Final
 
 from gary.core.deployments.backups.restores import missing_files
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Move, Promise, PromiseState, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_places import is_abandoned
 from gary.core.deployments.volumes.home_nodes import GUESSED_TURN, home_of, may_adopt, may_have_written
 from gary.core.deployments.volumes.home_records import take_home
 from gary.core.deployments.volumes.move_records import MoveResult
+from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.core.deployments.volumes.watched_data import needs
 from gary.core.io.directory_requests import Contents, Directory
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
@@ -135,7 +136,7 @@ def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
             if is_stopped_here or _is_in_store_of(state, here.node, slot):
                 take_home(here, state, draft, slot, ())
         elif target := _target_of_finished_move(state, here.node, slot):
-            draft.move(Move(slot, state.next_turn(slot), target))
+            draft.move(MoveOrder(slot, state.next_turn(slot), target))
         elif (here.node, slot) in state.releases:
             draft.cancel_release(slot)  # The slot is back, and older members would not wait for it.
 
@@ -160,11 +161,11 @@ def bind_to_lost_node(state: State, node: NodeId, draft: Draft) -> None:
     for slot in _awaiting(state, node):
         if slot not in state.adopted and may_adopt(state, slot) and not state.has_data(slot):
             draft.adopt(slot, has_volumes=True)
-            draft.move(Move(slot, state.next_turn(slot), node))
+            draft.move(MoveOrder(slot, state.next_turn(slot), node))
     for slot in (promise.slot for promise in state.promises_of(node)):
         is_recorded = slot in state.home_by_slot or slot in state.latest_moves
         if not is_recorded and home_of(state, slot) == node:
-            draft.move(Move(slot, GUESSED_TURN, node))
+            draft.move(MoveOrder(slot, GUESSED_TURN, node))
 
 
 def _awaiting(state: State, node: NodeId) -> Iterator[Slot]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from gary.core.deployments.documents.state import Role, State
+from gary.core.deployments.documents.state import MemberRole, State
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_groups, stored_sources
 from gary.core.deployments.volumes.data_moves import stopping_moves
@@ -88,7 +88,9 @@ def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str])
 def unheard_owners(here: MemberNode, id: DeploymentId, state: State) -> frozenset[NodeId]:
     """Return the nodes with data from an earlier deploy that have not recorded it. A former member has done that."""
     members = state.members
-    reported = {node for node in here.cluster.owners(id) if node not in members or members[node].role is Role.INVITED}
+    reported = {
+        node for node in here.cluster.owners(id) if node not in members or members[node].role is MemberRole.INVITED
+    }
     return frozenset(node for node in state.unheard if node not in here.cluster.left) | reported
 
 

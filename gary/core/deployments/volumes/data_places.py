@@ -13,7 +13,7 @@ from typing import Protocol
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import home_of, may_have_written
-from gary.core.deployments.volumes.volume_locations import Home
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.caches import has_only_anonymous_data
 
@@ -113,7 +113,7 @@ def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:
     return (node, slot) in state.releases
 
 
-def with_retained(state: State, retained: Iterable[Home], node: NodeId) -> State:
+def with_retained(state: State, retained: Iterable[HomeRecord], node: NodeId) -> State:
     """Return ``state`` as it will be once ``node`` has reported the data that an earlier deployment has left."""
     homes = [replace(home, node=home.node or node) for home in retained]
     adoptions = state.adoptions.union((home.slot, True) for home in homes if home.is_adopted)

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.restores import missing_files
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
 
 
 class FindingPublisher:
-    def __init__(self, id: DeploymentId, here: MemberNode, replication: Replication) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync) -> None:
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._certificates: CertificateWatch | None = None
 
     def publish(self, of_gate: Collection[DataFinding], wake_up: WakeUp) -> None:
         """Write this node's findings to the document, if they have changed. Compose has the data of a take-over."""
-        here, state = self._node, self._replication.state
+        here, state = self._node, self._sync.state
         if state.take_over:
             return
         published = {each for each in state.data_findings if each.node == here.node}
@@ -41,9 +41,9 @@ class FindingPublisher:
             findings |= self._outside_writes.advance(state, published)
         findings |= self._of_certificates(state, published, wake_up)
         if published != findings:
-            draft = self._replication.document.draft()
+            draft = self._sync.document.draft()
             draft.record_findings(sorted(findings))
-            self._replication.write(draft, here.clock.now)
+            self._sync.write(draft, here.clock.now)
 
     def _of_certificates(self, state: State, published: set[DataFinding], wake_up: WakeUp) -> set[DataFinding]:
         if self._certificates is None and state.shared and state.spec and any(https_domains(state.spec)):

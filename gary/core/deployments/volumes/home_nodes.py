@@ -20,10 +20,10 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.core.deployments.volumes.volume_locations import slots_together
+from gary.core.deployments.volumes.volume_locations import HomeRecord, slots_together
 from gary.model import formats
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Partition, Service, sources
@@ -61,7 +61,7 @@ def recorded_home_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
     return frozenset(state.home_by_slot[other].node for other in using if other in state.home_by_slot)
 
 
-def demoted_home(state: State, node: NodeId, slot: Slot) -> Home | None:
+def demoted_home(state: State, node: NodeId, slot: Slot) -> HomeRecord | None:
     """Return a home record that ranks ``node`` after other nodes with the slot's data; None if there is no conflict.
 
     This is for a node that recorded itself as the home node before it learned of the others, and has no data yet.

@@ -10,9 +10,9 @@ from gary.core.deployments.containers.reconciler import (
     Containers,
     promised_container,
 )
-from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Home, Move, Promise, State
+from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import replicated_slots
@@ -22,7 +22,7 @@ from gary.core.deployments.volumes.data_check import missing_data
 from gary.core.deployments.volumes.home_nodes import GUESSED_TURN, demoted_home, slots_with_leftover_data
 from gary.core.deployments.volumes.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.volumes.retained_records import report_retained
-from gary.core.deployments.volumes.volume_locations import Location, since_after
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, since_after
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec.host_data import has_initial_contents
 
@@ -63,7 +63,7 @@ def record_home(
             take_home(here, state, draft, slot, written, turn)
         else:
             since = dated(state, promise.generation).clock
-            draft.settle(Home(node, slot, turn, since, written, here.cluster.display_name(node)))
+            draft.settle(HomeRecord(node, slot, turn, since, written, here.cluster.display_name(node)))
     elif slot in replicated_slots(state):
         return  # Its group's home keeps the record.
     elif home is not None and not is_released:
@@ -88,8 +88,8 @@ def take_home(
             draft.locate(claim)
     since = since_after(state.locations.claims_to(sources, index), state.effective.clock, turn)
     if turn >= state.next_turn(slot):
-        draft.move(Move(slot, turn, here.node))
-    draft.settle(Home(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
+        draft.move(MoveOrder(slot, turn, here.node))
+    draft.settle(HomeRecord(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
 
 
 def take_back(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...]) -> None:
@@ -128,7 +128,7 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
     has_record = state.has_data(slot) or slot in state.home_by_slot
     if has_record:
-        draft.move(Move(slot, state.next_turn(slot), to))
+        draft.move(MoveOrder(slot, state.next_turn(slot), to))
     if not has_record or slot in state.bound_by_adoption:
         nodes += [promise.node for promise in state.active_promises.get(slot, ())]
     for node in filter(None, nodes):
@@ -143,14 +143,14 @@ def assign_found(draft: Draft, name: str, slots: Mapping[Slot, NodeId], volumes:
     for volume, node in sorted(volumes.items()):
         draft.locate(Location(volume.removeprefix(f"{name}_"), "1", node, 0, GUESSED_TURN))
     for slot, node in sorted(slots.items()):
-        draft.move(Move(slot, GUESSED_TURN, node))
+        draft.move(MoveOrder(slot, GUESSED_TURN, node))
 
 
 def assign_first(state: State, draft: Draft, slots: Iterable[Slot], node: NodeId) -> None:
     """Bind ``slots`` of a new deployment to ``node``, whatever data an earlier one with its name has left."""
     assert state.effective is not None
     for slot in filter(state.has_data, slots):
-        draft.move(Move(slot, 1, node))
+        draft.move(MoveOrder(slot, 1, node))
         for name in state.locations.names(specs.sources(state.services[service_of(slot)])):
             draft.locate(Location(name, index_of(slot), node, state.effective.clock, 1))
 
@@ -167,7 +167,7 @@ def _follow_unbound_slot(state: State, promise: Promise, draft: Draft) -> None:
         return  # The volumes that it no longer mounts have stayed behind.
     bound_to = home.node if home is not None else "" if moved is None else moved.to
     if bound_to not in ("", promise.node) and state.active_promises[slot][0].node == promise.node:
-        draft.move(Move(slot, state.next_turn(slot), promise.node))
+        draft.move(MoveOrder(slot, state.next_turn(slot), promise.node))
 
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
@@ -184,30 +184,28 @@ def inherit_homes(here: MemberNode, state: State, containers: Containers, draft:
 class RetainedDataReport:
     """Reports the data that an earlier deploy has left on this node."""
 
-    def __init__(
-        self, id: DeploymentId, here: MemberNode, replication: Replication, view: Callable[[], ClusterView]
-    ) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, view: Callable[[], ClusterView]) -> None:
         self._id = id
         self._node = here
-        self._replication = replication
+        self._sync = sync
         self._view = view
         self._is_reporting = False
 
     def record(self, draft: Draft) -> None:
         """Record which slots have data on this node from an earlier membership or deployment of this name."""
-        state, here = self._replication.state, self._node.node
+        state, here = self._sync.state, self._node.node
         retained = self._node.retained_data.of(self._id)
         report_retained(state, here, retained, draft)
         for slot in () if retained else slots_with_leftover_data(state, here):
-            draft.move(Move(slot, GUESSED_TURN, here))
+            draft.move(MoveOrder(slot, GUESSED_TURN, here))
 
     def hand_over(self, now: float) -> None:
         """Write this node's leftover data to the document, and drop the local record once all members have it."""
         if self._is_reporting or not self._node.retained_data.of(self._id):
             return
-        draft = self._replication.document.draft()
+        draft = self._sync.document.draft()
         self.record(draft)
-        change = self._replication.write(draft, now) if draft else self._replication.document.replica.heads()[0]
+        change = self._sync.write(draft, now) if draft else self._sync.document.replica.heads()[0]
         self._is_reporting = True
-        durable = self._replication.durable(change, lambda: len(live_members(self._replication.state, self._view())))
+        durable = self._sync.durable(change, lambda: len(live_members(self._sync.state, self._view())))
         durable.listen(lambda: self._node.forget_retained_data(self._id))

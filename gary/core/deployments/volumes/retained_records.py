@@ -8,11 +8,11 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.volumes.home_nodes import GUESSED_TURN
 from gary.core.deployments.volumes.hostname_records import ASSUMED
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.volumes.path_search import salted_hash
 from gary.model.identity import NodeId, index_of, service_of
 from gary.spec import Service, pin_to_json
@@ -28,7 +28,7 @@ _NAME_CHARACTERS_MAX = 50
 
 def homes_to_retain(
     state: State, node: NodeId, expelled: Container[NodeId], name_of: Callable[[NodeId], str]
-) -> list[Home]:
+) -> list[HomeRecord]:
     """Return the volume locations that ``node`` remembers when it drops a deployment's document.
 
     These are the volumes on its host and, after a removal, those on other nodes, which may be down at the next
@@ -41,7 +41,7 @@ def homes_to_retain(
     # The next deploy may not replicate their anonymous volumes, and must still wait for them.
     adopted = last.adopted.union(each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied)
     homes = [
-        Home(move.to, slot, move.turn, 0, (), name_of(move.to))
+        HomeRecord(move.to, slot, move.turn, 0, (), name_of(move.to))
         for slot, move in last.latest_moves.items()
         if move.to and slot not in last.recorded_homes
     ]
@@ -54,7 +54,9 @@ def homes_to_retain(
     homes += _released_without_successor(last) if state.is_removed else ()
     listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
     homes += [
-        Home(claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node))
+        HomeRecord(
+            claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node)
+        )
         for claim in locations.newest()
         if claim.node and claim not in listed
     ]
@@ -76,14 +78,14 @@ def image_key(service: Service) -> str:
     return salted_hash(service.platform, short_name(service.image))
 
 
-def _with_image(state: State, home: Home) -> Home:
+def _with_image(state: State, home: HomeRecord) -> HomeRecord:
     service = last_version(state, service_of(home.slot))
     if service is None or service.pin is None:
         return home
     return replace(home, image_key=image_key(service), pin=json.dumps(pin_to_json(service.pin)))
 
 
-def _released_without_successor(state: State) -> Iterator[Home]:
+def _released_without_successor(state: State) -> Iterator[HomeRecord]:
     """Yield the homes of released slots that have not started elsewhere. A removal cancels such a release.
 
     The former home may not know of it. If a later deploy started empty, that node's older data would win on its return.
@@ -101,7 +103,7 @@ def _without_name(state: State, hostname: str) -> str:
     return hostname.replace(_name_in_hostname(state.name), _APPLICATION) if hostname else ""
 
 
-def hostname_in(home: Home, application: str) -> str:
+def hostname_in(home: HomeRecord, application: str) -> str:
     """Return the hostname that a retained record keeps for its slot, or an empty string."""
     return home.hostname.replace(_APPLICATION, _name_in_hostname(application))
 
@@ -111,7 +113,7 @@ def _name_in_hostname(application: str) -> str:
     return application.replace("_", "-")[:_NAME_CHARACTERS_MAX]
 
 
-def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft: Draft) -> None:
+def report_retained(state: State, node: NodeId, retained: Iterable[HomeRecord], draft: Draft) -> None:
     """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
     for home in sorted(retained, key=lambda home: (home.since, home.turn)):
         slot, index = home.slot, index_of(home.slot)
@@ -132,6 +134,6 @@ def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft:
         else:
             is_news = not home.node and home.turn > recorded.turn and home.since >= recorded.since
         if is_news and home.node:
-            draft.move(Move(slot, GUESSED_TURN, home.node))
+            draft.move(MoveOrder(slot, GUESSED_TURN, home.node))
         elif is_news:
             draft.settle(replace(home, node=node))

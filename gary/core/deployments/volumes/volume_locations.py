@@ -18,7 +18,7 @@ from gary.spec.host_data import is_within
 
 
 @dataclass(frozen=True, slots=True)
-class Home:
+class HomeRecord:
     """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
 
     ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
@@ -42,7 +42,7 @@ class Home:
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class MoveOrder:
     """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
 
     ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
@@ -57,7 +57,7 @@ class Move:
 class Location:
     """A claim that ``node`` has the newest data of a volume or path. An empty ``node`` means that it was released.
 
-    ``since`` and ``turn`` are those of ``Home``.
+    ``since`` and ``turn`` are those of ``HomeRecord``.
     """
 
     name: str
@@ -107,11 +107,11 @@ class Records(Protocol):
     @property
     def sharing(self) -> Mapping[str, frozenset[str]]: ...
     @property
-    def homes(self) -> tuple[Home, ...]: ...
+    def homes(self) -> tuple[HomeRecord, ...]: ...
     @property
-    def recorded_homes(self) -> Mapping[Slot, Home]: ...
+    def recorded_homes(self) -> Mapping[Slot, HomeRecord]: ...
     @property
-    def latest_moves(self) -> Mapping[Slot, Move]: ...
+    def latest_moves(self) -> Mapping[Slot, MoveOrder]: ...
     @property
     def located(self) -> tuple[Location, ...]: ...
 
@@ -143,7 +143,7 @@ class VolumeLocations:
 
     def _claims_of_homes(self, state: Records) -> Iterator[Location]:
         """Yield each slot's latest claim to each volume. Gary 0.14 records a release only as a move of the slot."""
-        latest: dict[tuple[Slot, str], Home] = {}
+        latest: dict[tuple[Slot, str], HomeRecord] = {}
         for home in sorted(state.homes, key=lambda home: (-home.turn, home.since, home.node)):
             for name in self.names(home.sources):
                 latest.setdefault((home.slot, name), home)

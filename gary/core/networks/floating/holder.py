@@ -59,10 +59,10 @@ def addresses_to_manage(state: State, node: NodeId) -> list[str]:
 
 
 def _accepts_entries(deployment: Deployment) -> bool:
-    return not deployment.replication.is_leaving and not deployment.state.is_removed
+    return not deployment.sync.is_leaving and not deployment.state.is_removed
 
 
-class Holder:
+class AddressHolder:
     """``is_taken()``: this node has the address for another deployment. ``wake()`` causes a call of ``advance``."""
 
     def __init__(
@@ -147,7 +147,7 @@ class Holder:
         """Whether the address is in use, and no lease or reboot has ended this node's right to it."""
         here, state = self._node, deployment.state
         users = state.address_users.get(self._address, ())
-        if not users or here.is_expelled or deployment.replication.is_leaving or state.is_gone(here.node):
+        if not users or here.is_expelled or deployment.sync.is_leaving or state.is_gone(here.node):
             return False
         if self._hold.state is not HoldState.RELEASED and self._hold.boot_epoch < here.cluster.host_epoch(here.node):
             return False
@@ -163,7 +163,7 @@ class Holder:
     def _may_take(self, deployment: Deployment, state: State, view: ClusterView) -> bool:
         """Whether it is this node's turn to try. It ends its attempt if it is no candidate, or a better one claims."""
         here, holder = self._node, live_holder(state, view, self._address)
-        is_informed = deployment.replication.is_synced_with_all and (not holder or self._knows_about(holder.node))
+        is_informed = deployment.sync.is_synced_with_all and (not holder or self._knows_about(holder.node))
         may_be_outdated = here.is_on_hold or view.refused_members
         order = successors(state, view, self._address) if is_informed and not may_be_outdated else []
         before = list(takewhile(lambda node: node != here.node, order))
@@ -278,7 +278,7 @@ class Holder:
         self._command.repeat()
 
     def _run_claim(self, deployment: Deployment, claim: str) -> None:
-        if self._keep_on_loopback() and deployment.replication.is_synced_with_all and not self._node.is_on_hold:
+        if self._keep_on_loopback() and deployment.sync.is_synced_with_all and not self._node.is_on_hold:
             self._is_due(self._command.advance(deployment, claim))
 
     def _keep_on_loopback(self) -> bool:

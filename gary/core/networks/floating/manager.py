@@ -10,13 +10,13 @@ from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.identity import DeploymentId, NodeId
 
 if TYPE_CHECKING:
-    from gary.core.networks.floating.holder import Holder
+    from gary.core.networks.floating.holder import AddressHolder
 
 
 class AddressManager:
     def __init__(self, here: MovingNode) -> None:
         self._node = here
-        self._holders: dict[DeploymentId, dict[str, Holder]] = {}
+        self._holders: dict[DeploymentId, dict[str, AddressHolder]] = {}
         self._touched: dict[DeploymentId, None] = {}
 
     def look_soon(self, deployment: DeploymentId) -> None:
@@ -37,7 +37,7 @@ class AddressManager:
             self._advance(id)
 
     def _advance(self, id: DeploymentId) -> None:
-        from gary.core.networks.floating.holder import Holder, addresses_to_manage
+        from gary.core.networks.floating.holder import AddressHolder, addresses_to_manage
 
         here, deployment, before = self._node, self._node.deployments.get(id), self._holders.pop(id, {})
         needed = () if deployment is None else addresses_to_manage(deployment.state, here.node)
@@ -45,7 +45,7 @@ class AddressManager:
         for address in needed:
             if address not in holders:
                 is_taken = partial(self._is_held_for_another, id, address)
-                holders[address] = Holder(here, id, address, is_taken, partial(self._touched.setdefault, id))
+                holders[address] = AddressHolder(here, id, address, is_taken, partial(self._touched.setdefault, id))
         if holders:
             self._holders[id] = holders
         for holder in holders.values():

@@ -18,7 +18,7 @@ _KEY: Final = "location"
 
 
 @dataclass(frozen=True, slots=True)
-class Location:
+class AgentLocation:
     """Where an agent runs.
 
     - ``advertised``: the address that peers dial.
@@ -42,7 +42,7 @@ class LocationRecord:
     - ``original``: the address of the host that runs this node, if this host is a clone.
     """
 
-    location: Location
+    location: AgentLocation
     was_local: bool = False
     former: tuple[str, ...] = ()
     is_recent: bool = False
@@ -60,7 +60,9 @@ def read_location(stored: Stored) -> LocationRecord | None:
             str(original),
             *_,
         ]:
-            return LocationRecord(Location(*map(str, at[:4])), was_local, tuple(map(str, former)), is_recent, original)
+            return LocationRecord(
+                AgentLocation(*map(str, at[:4])), was_local, tuple(map(str, former)), is_recent, original
+            )
     return None
 
 
@@ -68,10 +70,10 @@ def put_location(record: LocationRecord) -> Write:
     return PutRecord(Table.NODE, _KEY, msgpack.packb(astuple(record)))
 
 
-def first_record(location: Location) -> LocationRecord:
+def first_record(location: AgentLocation) -> LocationRecord:
     return LocationRecord(location, was_local=location.advertised == location.local)
 
 
-def needs_check(record: LocationRecord, location: Location) -> bool:
+def needs_check(record: LocationRecord, location: AgentLocation) -> bool:
     """Whether to run a ``StartCheck``. An ordinary restart of the agent needs none."""
     return record.location != location or bool(record.original)

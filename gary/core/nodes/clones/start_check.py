@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from gary.core.nodes.clones.location import GAVE_WAY, WAITING, Location, LocationRecord
+from gary.core.nodes.clones.location import GAVE_WAY, WAITING, AgentLocation, LocationRecord
 from gary.model.identity import NodeId
 from gary.storage.base import DeleteRecord, DropDocument, Stored, Write
 from gossip import Claim, Lane, Peer, Send, Status
@@ -32,7 +32,9 @@ class StartCheck:
     host's. ``elsewhere``: the addresses that are asked.
     """
 
-    def __init__(self, node: NodeId, peers: Sequence[Peer], last: LocationRecord, here: Location, now: float) -> None:
+    def __init__(
+        self, node: NodeId, peers: Sequence[Peer], last: LocationRecord, here: AgentLocation, now: float
+    ) -> None:
         before = last.location
         self._node, self._peers, self._last, self._here = node, list(peers), last, here
         self._began_at = self._asked_at = now

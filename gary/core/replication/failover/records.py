@@ -59,7 +59,7 @@ class GroupEntry:
         return frozenset() if self.record.is_ended else (self.record.nodes | {self.witness}) - {""}
 
 
-class Stage(StrEnum):
+class LiveStage(StrEnum):
     """The state of the live data in this node's store."""
 
     NONE = "none"
@@ -84,7 +84,7 @@ class SavedGroup:
     store: Store
     voter: Voter
     slots: tuple[Slot, ...] = ()
-    stage: Stage = Stage.NONE
+    stage: LiveStage = LiveStage.NONE
     start_from: Position | None = None
     is_fenced: bool = False
     has_store: bool = False
@@ -284,7 +284,7 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
             rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:]), _sources(later[3:])
-            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest, _versions(later[4:]) or ())
+            return SavedGroup(store, voter, _slots(slots), LiveStage(stage), start, *rest, _versions(later[4:]) or ())
     raise ValueError("invalid state of a replicated group")
 
 

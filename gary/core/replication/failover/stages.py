@@ -1,4 +1,4 @@
-"""The changes of ``Stage``, as pure functions of one node's durable state for a group.
+"""The changes of ``LiveStage``, as pure functions of one node's durable state for a group.
 
 A stage is stored before the store is asked to change, and the next one when that has succeeded. A restarted agent
 therefore repeats the unfinished step. Each function also changes the fields that must reach the disk with the stage.
@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import Final
 
 from gary.core.replication.failover.protocol import Position, Record, Voter, learn, revise, step_down
-from gary.core.replication.failover.records import SavedGroup, SlotVersions, Stage
+from gary.core.replication.failover.records import LiveStage, SavedGroup, SlotVersions
 from gary.model.identity import Slot
 
 
@@ -28,23 +28,23 @@ class Event(Enum):
     STORE_DELETED = auto()
 
 
-_IN_USE: Final = (Stage.IMPORTING, Stage.STARTING, Stage.READY)
-_ANY: Final = tuple(Stage)
+_IN_USE: Final = (LiveStage.IMPORTING, LiveStage.STARTING, LiveStage.READY)
+_ANY: Final = tuple(LiveStage)
 
-TRANSITIONS: Final[Mapping[Event, Mapping[Stage, Stage]]] = {
+TRANSITIONS: Final[Mapping[Event, Mapping[LiveStage, LiveStage]]] = {
     # Released data is discarded first, or the import would add to it.
-    Event.IMPORT_BEGAN: {Stage.NONE: Stage.IMPORTING},
+    Event.IMPORT_BEGAN: {LiveStage.NONE: LiveStage.IMPORTING},
     # By a takeover, a restore, or the export of a removed application, which may have stopped in any stage.
-    Event.SNAPSHOT_CHOSEN: dict.fromkeys(_ANY, Stage.STARTING),
-    Event.PREPARED: dict.fromkeys(_IN_USE, Stage.READY),
+    Event.SNAPSHOT_CHOSEN: dict.fromkeys(_ANY, LiveStage.STARTING),
+    Event.PREPARED: dict.fromkeys(_IN_USE, LiveStage.READY),
     # The stored stage is older than the store, and says nothing about it.
-    Event.ADOPTED: dict.fromkeys(_ANY, Stage.READY),
-    Event.RELEASED: dict.fromkeys(_IN_USE, Stage.RELEASED),
-    Event.STILL_USED: {Stage.RELEASED: Stage.NONE},
+    Event.ADOPTED: dict.fromkeys(_ANY, LiveStage.READY),
+    Event.RELEASED: dict.fromkeys(_IN_USE, LiveStage.RELEASED),
+    Event.STILL_USED: {LiveStage.RELEASED: LiveStage.NONE},
     # The node may have adopted the data while the store was busy with one of these two. It then stays in use.
-    Event.UNKNOWN_DATA_KEPT: {Stage.NONE: Stage.RELEASED, Stage.READY: Stage.READY},
-    Event.DISCARDED: {Stage.RELEASED: Stage.NONE, Stage.READY: Stage.READY},
-    Event.STORE_DELETED: dict.fromkeys(_ANY, Stage.NONE),
+    Event.UNKNOWN_DATA_KEPT: {LiveStage.NONE: LiveStage.RELEASED, LiveStage.READY: LiveStage.READY},
+    Event.DISCARDED: {LiveStage.RELEASED: LiveStage.NONE, LiveStage.READY: LiveStage.READY},
+    Event.STORE_DELETED: dict.fromkeys(_ANY, LiveStage.NONE),
 }
 """For each event, the stages in which it can happen, and the stage that follows."""
 
@@ -52,7 +52,7 @@ TRANSITIONS: Final[Mapping[Event, Mapping[Stage, Stage]]] = {
 def _after(event: Event, saved: SavedGroup) -> SavedGroup:
     stage, has_live_term = saved.stage, saved.voter.live is not None
     if has_live_term != (stage in _IN_USE):  # Up to Gary 0.16, a late result could overwrite the stage of a home.
-        stage = Stage.READY if has_live_term else Stage.NONE
+        stage = LiveStage.READY if has_live_term else LiveStage.NONE
     assert stage in TRANSITIONS[event], f"{event.name} cannot happen in the stage {stage}"
     return replace(saved, stage=TRANSITIONS[event][stage])
 

@@ -36,7 +36,7 @@ from gary.core.replication.failover.protocol import (
     stand,
     win,
 )
-from gary.core.replication.failover.records import Intent, Kind, Report, Stage, name_of
+from gary.core.replication.failover.records import Intent, Kind, LiveStage, Report, name_of
 from gary.core.replication.failover.vote_wait import LISTEN_S
 from gary.core.replication.holder.lost_writes import missed_s, takeover_from
 from gary.core.replication.lease import Lease
@@ -424,7 +424,7 @@ class Candidacy:
         if group.spec is not None or entry is None or entry.record.is_ended or group.voter.live is not None:
             return
         is_lost = group.record.home not in group.here.cluster.alive and not group.record.is_ended
-        if is_lost and is_former_released(state, entry) and group.deployment.replication.is_synced_with_all:
+        if is_lost and is_former_released(state, entry) and group.deployment.sync.is_synced_with_all:
             voter = force(group.voter, self._force_count(), ())
             group.save(stages.end_without_data(group.saved, voter, entry.slots))
             publish(group)
@@ -434,7 +434,7 @@ class Candidacy:
     def is_founder(self) -> bool:
         """Whether the group has no home, or was released, and the document places its data on this node."""
         group, state, spec, node = self._group, self._group.state, self._group.spec, self._group.here.node
-        if spec is None or group.voter.live is not None or not group.deployment.replication.is_synced_with_all:
+        if spec is None or group.voter.live is not None or not group.deployment.sync.is_synced_with_all:
             return False
         if group.store.damage and not group.record.is_ended:
             return False  # It would begin empty. An operator can promote the damaged copy.
@@ -475,7 +475,7 @@ class Candidacy:
                 publish(group)
                 group.tell("moving the data into replicated storage")
 
-        if not self._is_store_settled() or group.saved.stage is Stage.RELEASED or group.here.advertising.is_leaving:
+        if not self._is_store_settled() or group.saved.stage is LiveStage.RELEASED or group.here.advertising.is_leaving:
             return
         due, own = services_to_run(group.state, group.here.node), set(map(service_of, group.slots))
         lacks = (group.here.supply.lack(group.deployment.id, service) for service in due if service.name in own)

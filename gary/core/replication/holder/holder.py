@@ -9,7 +9,7 @@ from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.snapshot_requests import DiscardLiveData, PullSnapshot
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Term
-from gary.core.replication.failover.records import Intent, Kind, Stage
+from gary.core.replication.failover.records import Intent, Kind, LiveStage
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
@@ -68,9 +68,9 @@ class Holder:
             self._lease.remove()
         is_unknown = store.has_live_data and group.has_stopped()
         was_refused = DiscardLiveData in store.errors and not store.is_busy and not group.record.is_ended
-        if saved.stage is Stage.RELEASED and was_refused and group.is_running():
+        if saved.stage is LiveStage.RELEASED and was_refused and group.is_running():
             group.save(stages.note_still_used(saved))
-        elif saved.stage is Stage.RELEASED and store.contents is not None:
+        elif saved.stage is LiveStage.RELEASED and store.contents is not None:
             store.change(DiscardLiveData(saved.store), lambda: group.save(stages.note_discarded(group.saved)))
         elif is_unknown and is_replicating(group.state, group.id) and not self._candidacy.is_founder():
             self._keep_unknown_data()

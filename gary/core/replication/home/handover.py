@@ -182,7 +182,7 @@ class Handover(HomeOperation):
         self._group.wake(self._group.now)
 
 
-class Move(Handover):
+class RequestedHandover(Handover):
     """Hands over to the ``target`` that an operator has asked for. It need not have a copy yet."""
 
     def __init__(self, group: Participant, add_hold: AddHold, target: NodeId) -> None:

@@ -23,9 +23,9 @@ from gary.core.io.snapshot_requests import (
 from gary.core.replication.document_entry import publish
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum, revise, without_minimum
-from gary.core.replication.failover.records import Intent, Kind, Stage, name_of
+from gary.core.replication.failover.records import Intent, Kind, LiveStage, name_of
 from gary.core.replication.home.flushes import Flush
-from gary.core.replication.home.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
+from gary.core.replication.home.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, RequestedHandover, Shutdown
 from gary.core.replication.home.recruiting import Recruiting
 from gary.core.replication.home.replaced_data import ReplacedData
 from gary.core.replication.home.resignation import NOTICE_S, Resignation
@@ -67,7 +67,7 @@ class Home:
         )
         self.versions = Versions(group)
         self.replaced = ReplacedData(group, lease)
-        self.move: Move | None = None
+        self.move: RequestedHandover | None = None
         self.snapshot_restore: SnapshotRestore | None = None
         self.shutdown: Shutdown | None = None
         self._holds: list[SnapshotHold] = []
@@ -88,7 +88,7 @@ class Home:
     def reason_to_stop(self) -> str:
         group, errors = self._group, self._group.store.errors
         stopping = next((each for each in self._operations if each.stops_services), None)
-        if Stage.IMPORTING in (group.saved.stage, group.durable.stage):
+        if LiveStage.IMPORTING in (group.saved.stage, group.durable.stage):
             return errors.get(ImportData) or STOPPED_FOR_IMPORT
         if self._is_exporting() and (other := self.export_conflict):
             return (
@@ -98,7 +98,7 @@ class Home:
         if self._is_exporting():
             failure = errors.get(ExportData) or errors.get(TakeSnapshot) or self.data_failure()
             return failure or "stopped while its data is moved out of replicated storage"
-        if Stage.STARTING in (group.saved.stage, group.durable.stage):
+        if LiveStage.STARTING in (group.saved.stage, group.durable.stage):
             reason = (
                 stopping.reason_to_stop() if stopping else "stopped until its data is ready to start from a snapshot"
             )
@@ -131,9 +131,9 @@ class Home:
             return group.writes.error
         if contents is None:
             return "" if group.store.read_only_error else group.store.errors.get(OpenStore, "")
-        if group.saved.stage is Stage.READY and not contents.has_live_data:
+        if group.saved.stage is LiveStage.READY and not contents.has_live_data:
             return DATA_MISSING
-        if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
+        if group.saved.stage is LiveStage.STARTING and group.store.find(group.saved.start_from) is None:
             return DATA_MISSING
         return "" if contents.is_full else contents.write_error
 
@@ -171,13 +171,13 @@ class Home:
     def is_operating(self) -> bool:
         return self.operation is not None
 
-    def hand_over(self, target: NodeId) -> Move:
+    def hand_over(self, target: NodeId) -> RequestedHandover:
         """Move the group to ``target`` without losing a write. The operation is over once the target may take over."""
-        if isinstance(current := self.operation, Move) and current.target == target:
+        if isinstance(current := self.operation, RequestedHandover) and current.target == target:
             return current
         self._check_idle()
         self.recruiting.declined.forget(target)
-        self.move = Move(self._group, self.add_hold, target)
+        self.move = RequestedHandover(self._group, self.add_hold, target)
         self._operations.append(self.move)
         return self.move
 
@@ -217,7 +217,7 @@ class Home:
     def _check_idle(self) -> None:
         """Raise ``CommandError`` unless a command may begin an operation or a hold now."""
         group = self._group
-        if not group.voter.is_home or group.spec is None or group.saved.stage is not Stage.READY:
+        if not group.voter.is_home or group.spec is None or group.saved.stage is not LiveStage.READY:
             raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
         if self.shutdown is not None:
             raise CommandError(ErrorCode.CONFLICT, SHUTTING_DOWN, "see 'gary status'")
@@ -274,7 +274,7 @@ class Home:
         """Do what is due. A candidate keeps its record unchanged, because the votes refer to it."""
         self._operations = [each for each in self._operations if not each.is_over or each is self.shutdown]
         group = self._group
-        if isinstance(move := self.operation, Move):
+        if isinstance(move := self.operation, RequestedHandover):
             group.outbox.note_move(move.target, move.scrub_number, stops_services=move.stops_services)
         else:
             group.outbox.note_no_move()
@@ -291,8 +291,8 @@ class Home:
         else:
             self.versions.end_holds()
         # An outdated document could hide a newer home or spec, so the record and the data wait for the other members.
-        if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
-            if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
+        if group.deployment.sync.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
+            if is_replicating(group.state, group.id) or group.deployment.sync.is_synced_with_all:
                 self._keep_record()
             if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
                 self._keep_data(may_export=may_export)
@@ -304,7 +304,7 @@ class Home:
     @property
     def is_steady(self) -> bool:
         """Whether the live data is ready, and no operation, hold or fault waits for anything."""
-        is_ready = self._group.saved.stage is Stage.READY and self._group.outbox.intent is Intent.STAYS
+        is_ready = self._group.saved.stage is LiveStage.READY and self._group.outbox.intent is Intent.STAYS
         return is_ready and not self._operations and not self._holds
 
     def continue_round(self) -> None:
@@ -313,7 +313,7 @@ class Home:
     def _is_term_stored(self) -> bool:
         """Whether a restarted agent would continue the same live data. A snapshot needs no other state on disk."""
         group, stored = self._group, self._group.durable
-        is_ready = stored.stage is group.saved.stage is Stage.READY and group.store.has_live_data
+        is_ready = stored.stage is group.saved.stage is LiveStage.READY and group.store.has_live_data
         return is_ready and stored.voter.live == group.voter.live
 
     def _keep_lease(self, *, is_candidate: bool) -> None:
@@ -374,11 +374,11 @@ class Home:
             self.cancel_operations("the service is no longer replicated")
             if not self.export_conflict and may_export:
                 self._export()
-        elif saved.stage is Stage.IMPORTING:
+        elif saved.stage is LiveStage.IMPORTING:
             if group.spec is not None and group.has_stopped():
                 request = ImportData(saved.store, group.owner, group.mounts)
                 group.store.change(request, self._imported)
-        elif saved.stage is Stage.STARTING:
+        elif saved.stage is LiveStage.STARTING:
             if group.has_stopped() and saved.start_from is not None and not self.data_failure():
                 group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
         elif isinstance(operation, Restore):
@@ -387,7 +387,9 @@ class Home:
             if not self.resignation.is_running and (operation or self._holds):
                 self.end_operations(DATA_MISSING)
         else:
-            if isinstance(operation, Move | Shutdown):  # A resignation must also advance while the disk fails.
+            if isinstance(
+                operation, RequestedHandover | Shutdown
+            ):  # A resignation must also advance while the disk fails.
                 operation.advance()
             if group.voter.is_home:
                 self._take_due_snapshot()
@@ -553,9 +555,9 @@ class Home:
             store.change(ExportData(group.saved.store, group.owner, frozenset(group.saved.owned or ())), end)
 
         kept_for = "the state when replication was turned off"
-        if not group.deployment.replication.is_synced_with_all or not group.has_stopped() or self.failure():
+        if not group.deployment.sync.is_synced_with_all or not group.has_stopped() or self.failure():
             return
-        if group.saved.stage is Stage.STARTING and group.saved.start_from is not None:
+        if group.saved.stage is LiveStage.STARTING and group.saved.start_from is not None:
             store.change(StartFromSnapshot(group.saved.store, name_of(group.saved.start_from)), self._prepared)
         elif not store.has_live_data:
             if not store.is_busy and not store.may_have_imported:

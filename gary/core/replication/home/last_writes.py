@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.core.io.snapshot_requests import WatchStore
 from gary.core.replication.failover.protocol import Position
-from gary.core.replication.failover.records import Stage, name_of
+from gary.core.replication.failover.records import LiveStage, name_of
 from gary.core.replication.home.snapshot_schedule import OVERDUE_S
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage
@@ -32,7 +32,9 @@ class LastWrites:
 
     def _has_successor_continued(self, newest: Position) -> bool:
         group = self._group
-        is_usable = group.saved.stage is Stage.READY and not group.store.is_damaged(newest) and not group.writes.error
+        is_usable = (
+            group.saved.stage is LiveStage.READY and not group.store.is_damaged(newest) and not group.writes.error
+        )
         return (
             is_usable and newest.term == group.voter.live != group.record.term and is_in_lineage(group.record, newest)
         )

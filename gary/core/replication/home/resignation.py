@@ -18,7 +18,7 @@ from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.io.snapshot_requests import StartFromSnapshot, TakeSnapshot
 from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Position
-from gary.core.replication.failover.records import Intent, Kind, Stage
+from gary.core.replication.failover.records import Intent, Kind, LiveStage
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving, port_conflict
 from gary.core.replication.home.handover import (
     RESIGN_WHILE_DOWN,
@@ -104,7 +104,7 @@ class Resignation:
 
     def advance(self) -> None:
         group, spec = self._group, self._group.spec
-        if spec is None or spec.mode is Partition.HOLD or group.saved.stage is Stage.IMPORTING:
+        if spec is None or spec.mode is Partition.HOLD or group.saved.stage is LiveStage.IMPORTING:
             if self._attempt is not None:
                 self._attempt.end()
             self.forget_fault()
@@ -160,7 +160,7 @@ class Resignation:
 
     def _start_error(self) -> str:
         store = self._group.store
-        return store.errors.get(StartFromSnapshot, "") if self._group.saved.stage is Stage.STARTING else ""
+        return store.errors.get(StartFromSnapshot, "") if self._group.saved.stage is LiveStage.STARTING else ""
 
     def is_engine_at_fault(self) -> bool:
         group = self._group

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 
 from gary.core.io.snapshot_requests import WatchStore
 from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum
-from gary.core.replication.failover.records import Stage, name_of
+from gary.core.replication.failover.records import LiveStage, name_of
 from gary.core.replication.lease import next_renewal_at
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
@@ -101,7 +101,7 @@ class SnapshotSchedule:
             return
         if self.is_starting and not self._current_at:
             self._read_times()
-        is_ready = group.saved.stage is Stage.READY and group.store.has_live_data
+        is_ready = group.saved.stage is LiveStage.READY and group.store.has_live_data
         if newest is None or newest.term != group.record.term or not is_ready:
             self.is_starting = False
             return

@@ -16,7 +16,7 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.volumes.data_mounts import share_data
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover.protocol import Position
-from gary.core.replication.failover.records import Stage
+from gary.core.replication.failover.records import LiveStage
 from gary.core.replication.operations import AddHold, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import ages_s, is_in_lineage
@@ -75,7 +75,7 @@ class Versions:
     def advance(self, add_hold: AddHold) -> None:
         """Add a hold for each snapshot that is due. The services must be allowed to run."""
         group, versions = self._group, dict(self._group.saved.versions)
-        writers = () if group.spec is None or group.saved.stage is not Stage.READY else group.spec.writers
+        writers = () if group.spec is None or group.saved.stage is not LiveStage.READY else group.spec.writers
         earlier, self._holds = self._holds, {}
         for promise in filter(None, (group.state.promise(group.here.node, slot) for slot in writers)):
             slot, version, wanted = promise.slot, self._version(promise), wanted_fingerprint(group.state, promise.slot)
@@ -130,7 +130,7 @@ class Versions:
         deployment = self._group.deployment
         containers = deployment.slot_supervisor.containers().get(slot, ())
         is_running = any(container.state is ContainerState.RUNNING for container in containers)
-        return not is_running and self._group.engine_away_since() is None and deployment.replication.is_synced_with_all
+        return not is_running and self._group.engine_away_since() is None and deployment.sync.is_synced_with_all
 
     def _version(self, promise: Promise) -> str:
         return self._group.state.fingerprints.get((promise.generation, service_of(promise.slot)), "")

@@ -96,7 +96,7 @@ class MoveManager:
             deployment = self._node.deployments.get(id)
             if deployment is None or deployment.state.is_removed:
                 self._receivers.pop(id, None)
-            elif deployment.replication.is_synced and deployment.replication.is_synced_with_all:
+            elif deployment.sync.is_synced and deployment.sync.is_synced_with_all:
                 self._advance(deployment)
         self._clean_up()
 

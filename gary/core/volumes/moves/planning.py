@@ -118,7 +118,7 @@ def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:
 def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
     """Return why the planned ``move`` cannot begin now, or an empty string if it can."""
     state = deployment.state
-    if not deployment.replication.is_synced or not deployment.replication.is_synced_with_all:
+    if not deployment.sync.is_synced or not deployment.sync.is_synced_with_all:
         return "its node is still syncing with the other members; try again in a few seconds"
     for slot in move.slots:
         if slot in replicated_slots(state) or group_with(state, slot) is not None:

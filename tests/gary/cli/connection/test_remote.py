@@ -1,4 +1,4 @@
-"""Tests of ``--host`` and ``GARY_HOST`` that need no SSH server. The others are in ``tests/engines/access/test_ssh.py``."""
+"""Tests of ``--host`` and ``GARY_HOST`` that need no SSH server. The others are in ``test_ssh.py``."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.backups import catalog
-from gary.core.backups.catalog import BackupName, Manifest, Role
+from gary.core.backups.catalog import BackupName, Manifest, SnapshotRole
 from gary.core.deployments.backups.backup_history import due_at_s
 from gary.core.deployments.backups.backup_records import (
     BackupRecord,
@@ -21,7 +21,7 @@ from gary.core.deployments.backups.backup_records import (
     decode_restore,
     encode_backup,
 )
-from gary.core.io.backup_requests import Snapshot
+from gary.core.io.backup_requests import ResticSnapshot
 from gary.spec import Backup, BackupPart, PartKind, Retention, Service, Spec
 from gary.spec.repositories import secret_file
 from gary.spec.schedules import CATCH_UP_S
@@ -38,14 +38,14 @@ def name(started_s: int, application: str = "shop", deployment: str = "here") ->
     return BackupName(f"{started_s:08x}", application, deployment, started_s)
 
 
-def snapshots(of: BackupName, *, parts: int = 2, has_manifest: bool = True) -> list[Snapshot]:
-    found = [Snapshot(f"{of} part {index}", of.tags(Role.PART)) for index in range(parts)]
-    return [*found, Snapshot(f"{of} manifest", of.manifest_tags(2, 0, of.started_s))] if has_manifest else found
+def snapshots(of: BackupName, *, parts: int = 2, has_manifest: bool = True) -> list[ResticSnapshot]:
+    found = [ResticSnapshot(f"{of} part {index}", of.tags(SnapshotRole.PART)) for index in range(parts)]
+    return [*found, ResticSnapshot(f"{of} manifest", of.manifest_tags(2, 0, of.started_s))] if has_manifest else found
 
 
 def test_only_a_backup_with_its_manifest_and_all_parts_is_complete() -> None:
     found = [*snapshots(name(1)), *snapshots(name(2), parts=1), *snapshots(name(3), has_manifest=False)]
-    found += [Snapshot("first", name(2).tags(Role.FIRST_PASS)), *snapshots(name(4))]
+    found += [ResticSnapshot("first", name(2).tags(SnapshotRole.FIRST_PASS)), *snapshots(name(4))]
     assert [backup.name for backup in catalog.complete_backups(found)] == [name(4), name(1)]
 
 
@@ -83,7 +83,7 @@ def test_a_backup_with_a_wrong_date_displaces_no_other(night: int, error_days: i
 
 def test_incomplete_backups_are_removed_and_do_not_displace_a_complete_one() -> None:
     good, failed, later = snapshots(name(1)), snapshots(name(2), has_manifest=False), snapshots(name(9))
-    first_pass = Snapshot("first", name(3).tags(Role.FIRST_PASS))
+    first_pass = ResticSnapshot("first", name(3).tags(SnapshotRole.FIRST_PASS))
     found = [*good, *failed, first_pass, *snapshots(name(3), has_manifest=False), *later]
     assert catalog.obsolete_snapshots(found, name(3), 3, Retention(last=2)) == (*(item.id for item in failed), "first")
 
@@ -98,7 +98,7 @@ def test_retention_spares_the_latest_backup_and_all_that_are_not_its_own(
 ) -> None:
     latest = name(91 * DAY, "shop", "a")
     found = [snapshot for backup in {latest, *names} for snapshot in snapshots(backup)]
-    found += [Snapshot("other", tuple(tags)) for tags in other_tags]
+    found += [ResticSnapshot("other", tuple(tags)) for tags in other_tags]
     removed = set(catalog.obsolete_snapshots(found, latest, latest.started_s, keep))
     for backup in {catalog.name_of(snapshot) for snapshot in found if snapshot.id in removed}:
         assert backup is not None

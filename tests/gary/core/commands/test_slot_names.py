@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gary.core.commands.slot_names import find_slot
-from gary.core.deployments.documents.state import Home, Promise
+from gary.core.deployments.documents.state import Promise
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Mode
 from tests.gary.facts import G1, promise, service, spec, state, view
@@ -16,7 +17,7 @@ SHOP = spec(service("web", replicas=2), service("idle", replicas=0), service("pr
 
 
 def found(name: str, *promises: Promise, alive: tuple[str, ...] = (TWO,)) -> str:
-    homes = (Home(LOST, f"probe/{LOST}", 0, 0, ("data",), "lost-host"),)
+    homes = (HomeRecord(LOST, f"probe/{LOST}", 0, 0, ("data",), "lost-host"),)
     shop = state(*promises, specs={G1: SHOP}, homes=homes)
     cluster = view(ONE, alive, eligible={"probe": (ONE, TWO)})
     return find_slot(shop, cluster, lambda node: NAMES.get(node, node[:8]), *name.split("/"))

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import UNASSIGNED_MAX, DocumentMember, Promise, PromiseState, Role
+from gary.core.deployments.documents.state import UNASSIGNED_MAX, DocumentMember, MemberRole, Promise, PromiseState
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
     assignment_of,
@@ -73,7 +73,7 @@ def test_a_higher_generation_wins_over_a_lower_claim() -> None:
 
 
 def test_promises_of_a_live_but_forgotten_node_are_ignored() -> None:
-    with_forgotten = {**members(A, C), B: DocumentMember(Role.FORGOTTEN, A)}
+    with_forgotten = {**members(A, C), B: DocumentMember(MemberRole.FORGOTTEN, A)}
     doc_state = state(promise(B), promise(C, "web/2"), specs={G1: TWO}, members=with_forgotten)
     found = assignments(doc_state, view(alive=(A, B, C)))
     assert (found["web/1"].holder, found["web/1"].lost, found["web/1"].is_needed) == (None, (), True)
@@ -91,7 +91,7 @@ def test_a_reserved_slot_is_not_replaced_until_it_is_released_or_its_node_has_le
     assert not assignment_of(kept, view(), "web/1").is_needed
     assert assignment_of(kept, view(left=frozenset({D})), "web/1").is_needed
     assert assignment_of(replace(kept, releases=frozenset({(D, "web/1")})), view(), "web/1").is_needed
-    forgotten = replace(kept, members={**holders, D: DocumentMember(Role.FORGOTTEN, A)})
+    forgotten = replace(kept, members={**holders, D: DocumentMember(MemberRole.FORGOTTEN, A)})
     assert assignment_of(forgotten, view(), "web/1").is_needed
     assert assignment_of(state(specs=hold), view(), "web/1").is_needed
 
@@ -215,7 +215,7 @@ def test_witnesses_make_up_for_missing_members_up_to_the_number_of_nodes() -> No
 
 
 def test_an_invited_node_does_not_count_as_a_live_member() -> None:
-    doc_state = state(members={A: DocumentMember(Role.MEMBER, A), B: DocumentMember(Role.INVITED, A)})
+    doc_state = state(members={A: DocumentMember(MemberRole.MEMBER, A), B: DocumentMember(MemberRole.INVITED, A)})
     assert witnesses_needed(doc_state, view(alive=[A, B, C])) == ("witness/1", "witness/2")
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.documents.state import Home, PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.networks.host_networks import attachments
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.network.base import Ingress, VirtualAddress
 from gary.spec import Mount, MountType, Partition
 from gary.spec.model import Alias, EndpointMode, Network, Port
@@ -62,7 +63,7 @@ def test_traffic_never_goes_to_a_replica_with_a_second_copy_of_the_data() -> Non
     home, second = application([A, B], service("db", mounts=data, partition=Partition.HOLD))
     for host in (home, second):
         host.keep("db/1")
-    write(home.copy, lambda draft: draft.settle(Home(A, "db/1", 0, 1, ("data",), "host-1")))
+    write(home.copy, lambda draft: draft.settle(HomeRecord(A, "db/1", 0, 1, ("data",), "host-1")))
     home.promise("db/1", PromiseState.FAILING)
     settle([home, second])
     assert home.network().virtual[0].replicas == (home.addresses()["db/1"],)

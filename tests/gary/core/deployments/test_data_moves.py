@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import Home, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_mounts import data_group, data_mounts, omitted_mounts
 from gary.core.deployments.volumes.data_moves import digest_of, has_expected_data, next_stage, paused_slots
 from gary.core.deployments.volumes.move_records import (
@@ -21,6 +21,7 @@ from gary.core.deployments.volumes.move_records import (
     decode_reply,
     encode_move,
 )
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.spec import Mount, MountType, Partition
 from gary.volumes.base import DataKind, DataMount, FoundData
 from tests.gary.facts import G1, INSTANCE, A, B, Copy, promise, service, spec, state, view
@@ -56,7 +57,7 @@ def test_each_writable_mount_is_either_copied_or_listed_with_a_reason() -> None:
         Mount(MountType.VOLUME, "disk", "/d", options=(("device", "/dev/sdb"), ("type", "ext4"))),
         *(bind("/mnt/nfs"), bind("/var/log/shop"), Mount(MountType.TMPFS, "", "/t"), bind("/srv/ro", read_only=True)),
     )
-    home = Home(A, "web/1", 0, 0, ("data", "old"), "a")
+    home = HomeRecord(A, "web/1", 0, 0, ("data", "old"), "a")
     known = running(writer("web", *mounts, same_everywhere=("/mnt/nfs",)), homes=(home,))
     assert [(mount.kind, mount.name) for mount in data_mounts(known, ["web/1"])] == [
         *(("path", "/mnt/big"), ("path", "/srv/a"), ("volume", "outside"), ("volume", "shop_data"))

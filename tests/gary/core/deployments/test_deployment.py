@@ -11,9 +11,10 @@ from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_N
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.documents.membership_proofs import digest, proofs
-from gary.core.deployments.documents.state import Home, PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.scheduling.failover_delay import Timeouts
 from gary.core.deployments.scheduling.inviter import NEWS_TIMEOUT_S, RESEND_INTERVAL_S
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.messaging.messages import (
     CallForVolunteers,
     Gone,
@@ -72,7 +73,7 @@ def test_a_claimed_slot_starts_only_after_the_claim_is_on_disk() -> None:
 def test_a_promise_received_with_an_invitation_is_acted_on_only_after_the_document_is_on_disk() -> None:
     members = group(A, B)
     reset = with_empty_disk(members[A], members[B].document.replica.save())
-    reset.deployment.replication.save(reset.now)
+    reset.deployment.sync.save(reset.now)
     reset.deployment.received_invitation(B, Invitation(1, ID, (), b""), reset.now)
     reset.deployment.evaluate(reset.now)
     assert started(reset) == []
@@ -91,12 +92,12 @@ def test_an_own_promise_learned_from_a_peer_is_acted_on_only_after_it_is_on_disk
     talk(members)
     advance_to_epoch(members[B], epoch)
     reset = members[A] = with_empty_disk(members[A], old)
-    reset.deployment.replication.save(reset.now)
+    reset.deployment.sync.save(reset.now)
     reset.flush()
     reset.deployment.evaluate(reset.now)
     assert started(reset) == ["web/1"]
     reset.has_disk = False
-    reset.deployment.replication.compare(reset.now)
+    reset.deployment.sync.compare(reset.now)
     talk(members)
     assert reset.document.epoch == epoch
     assert [promise.slot for promise in reset.document.state.promises_of(A)] == ["web/1", "web/3"]
@@ -119,7 +120,7 @@ def test_a_member_waiting_for_acknowledgements_syncs_again_soon_after_message_lo
     members = group(A, B)
     done: list[tuple[NodeId, ...]] = []
     change = members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
-    members[A].deployment.replication.durable(change, lambda: 2).then(done.append, pytest.fail)
+    members[A].deployment.sync.durable(change, lambda: 2).then(done.append, pytest.fail)
     members[A].deployment.evaluate(members[A].now)
     talk(members, lose=lambda message: True)
     for _ in range(3):
@@ -144,7 +145,7 @@ def test_a_member_does_not_call_for_volunteers_until_it_can_write_again() -> Non
         member.now += 10.0
         member.deployment.evaluate(member.now)
     assert not [message for _, message in member.sent if isinstance(message, CallForVolunteers | Invitation)]
-    member.deployment.replication.rewrite()
+    member.deployment.sync.rewrite()
     member.flush()
     member.deployment.evaluate(member.now)
     assert isinstance(member.sent[-1][1], CallForVolunteers)
@@ -155,12 +156,12 @@ def test_messages_to_a_member_that_cannot_write_do_not_queue_up_writes() -> None
     members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     members[A].fail()
     for _ in range(50):
-        members[B].deployment.replication.compare(members[B].now)
-        members[A].deployment.replication.compare(members[A].now)
+        members[B].deployment.sync.compare(members[B].now)
+        members[A].deployment.sync.compare(members[A].now)
         talk({B: members[B]})
         later(members, COMPARE_S)
-    assert members[A].deployment.replication.unwritten == 1
-    members[A].deployment.replication.rewrite()
+    assert members[A].deployment.sync.unwritten == 1
+    members[A].deployment.sync.rewrite()
     members[A].flush()
     later(members, 2 * COMPARE_S)
     talk(members)
@@ -179,7 +180,7 @@ def test_a_member_whose_disk_recovers_syncs_before_it_starts_containers() -> Non
     members[B].write(lambda draft: draft.deploy(smaller, spec(service(replicas=2), resilience=1)))
     members[B].flush()
     members[B].sent.clear()
-    member.deployment.replication.rewrite()
+    member.deployment.sync.rewrite()
     member.flush()
     member.deployment.evaluate(member.now)
     assert started(member) == []
@@ -457,7 +458,7 @@ def test_a_leaving_member_drops_its_document_once_when_the_last_peer_reports_hav
     leaving.deployment.departure.leave(leaving.now)
     talk({A: members[A], C: leaving})
     assert leaving.left_deployments == []
-    leaving.deployment.replication.is_synced_with_all = False
+    leaving.deployment.sync.is_synced_with_all = False
     leaving.hear(B, Without(ID, has_left=False))
     assert leaving.left_deployments == [ID]
 
@@ -477,7 +478,7 @@ def test_a_node_logs_an_event_when_a_concurrent_deploy_supersedes_its_own(epoch:
     members[A].deployment.evaluate(members[A].now)
     deploy(members[B], 3, 2)
     advance_to_epoch(members[B], epoch)
-    members[B].deployment.replication.compare(members[B].now)
+    members[B].deployment.sync.compare(members[B].now)
     talk(members)
     assert epochs(members) == {epoch}
     assert members[A].told == [
@@ -553,7 +554,7 @@ def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_start
     slot = "db/1" if is_writer else "reader/1"
     late = members[C]
     late.hold(old)
-    late.deployment.replication.save(late.now)
+    late.deployment.sync.save(late.now)
     late.hear(A, Invitation(1, ID, (slot,), old))
     late.flush()
     if is_writer:
@@ -585,8 +586,8 @@ def test_a_yielding_slot_stays_while_a_slot_that_shares_its_data_runs_here() -> 
     }
 
 
-def home_at(node: NodeId) -> Home:
-    return Home(node, "db/1", 0, G2.clock, ("data",), "")
+def home_at(node: NodeId) -> HomeRecord:
+    return HomeRecord(node, "db/1", 0, G2.clock, ("data",), "")
 
 
 def created(member: Member, request: StartRequest) -> Container:

@@ -18,9 +18,9 @@ from gary.core.deployments.documents.membership_proofs import proofs_of_instance
 from gary.core.deployments.documents.state import (
     DocumentMember,
     Grant,
+    MemberRole,
     Promise,
     PromiseState,
-    Role,
     State,
     TerminalStatus,
 )
@@ -185,7 +185,7 @@ def test_facts_written_by_a_draft_are_accepted_and_read_back_by_other_nodes() ->
     doc_state = other.state
     assert doc_state == mine.state
     assert doc_state.specs == {generation: spec(service(replicas=3))}
-    assert doc_state.members == {A: DocumentMember(Role.MEMBER, A), C: DocumentMember(Role.INVITED, A)}
+    assert doc_state.members == {A: DocumentMember(MemberRole.MEMBER, A), C: DocumentMember(MemberRole.INVITED, A)}
     assert doc_state.promises == (promise(A, generation=generation, once_healthy=True, reason="x"),)
     assert doc_state.verdicts == {(G2, A, "web/1")}
     assert doc_state.calling == {C: A, "": A}
@@ -460,7 +460,12 @@ def test_a_job_with_data_counts_as_completed_only_on_the_node_with_the_data() ->
 
 
 def test_members_that_left_or_were_forgotten_are_not_holders() -> None:
-    roles = {A: Role.MEMBER, B: Role.LEFT, C: Role.INVITED, G1.author[:-1] + "9": Role.FORGOTTEN}
+    roles = {
+        A: MemberRole.MEMBER,
+        B: MemberRole.LEFT,
+        C: MemberRole.INVITED,
+        G1.author[:-1] + "9": MemberRole.FORGOTTEN,
+    }
     doc_state = state(members={node: DocumentMember(role, A) for node, role in roles.items()})
     assert doc_state.holders == (A, C)
 

@@ -12,7 +12,7 @@ import pytest
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
 from gary.core.deployments.documents.document_sync import ASK_AGAIN_S
-from gary.core.deployments.documents.state import PromiseState, Role
+from gary.core.deployments.documents.state import MemberRole, PromiseState
 from gary.core.messaging.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
 from gary.model.identity import NodeId
 from gary.storage.base import AppendChanges, PutSnapshot
@@ -134,7 +134,7 @@ def test_waiting_for_a_change_to_be_replicated_works_across_epochs() -> None:
     members[B].present = [B]
     change = members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     done: list[tuple[NodeId, ...]] = []
-    members[A].deployment.replication.durable(change, lambda: 2).then(done.append, pytest.fail)
+    members[A].deployment.sync.durable(change, lambda: 2).then(done.append, pytest.fail)
     members[A].sent.clear()
     members[A].flush()
     members[A].sent.clear()
@@ -173,7 +173,7 @@ def test_a_leaving_member_waits_until_its_departure_is_recorded_in_the_new_epoch
         talk(members)
     later(members, 2.0)
     assert ID in leaving.left_deployments
-    assert all(member.document.state.members[A].role is Role.LEFT for member in others.values())
+    assert all(member.document.state.members[A].role is MemberRole.LEFT for member in others.values())
     assert all(member.document.state.promises_of(A) == () for member in others.values())
 
 

@@ -24,7 +24,7 @@ from gary.core.deployments.documents.document_compaction import (
 from gary.core.deployments.documents.document_entries import MAPS, Fact, encode_carried
 from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, Role, TerminalStatus
+from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, TerminalStatus
 from gary.core.deployments.scheduling.assignment import assignments
 from gary.model.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
@@ -295,7 +295,7 @@ def test_a_node_that_left_stays_out_across_epochs_and_can_be_invited_again() -> 
     begin(copies[2])
     begin(copies[2])  # C reaches the same epoch with stale facts.
     hear(copies[0].document, copies[2].document)
-    assert copies[0].state.members[B].role is Role.LEFT
+    assert copies[0].state.members[B].role is MemberRole.LEFT
     assert [p for p in copies[0].state.promises if p.node == B] == []
     write(copies[0], lambda draft: draft.invite(B))
     again = Copy(B)
@@ -335,7 +335,7 @@ def test_a_node_that_lost_its_document_recovers_its_promises_from_other_members(
     hear(fresh.document, copies[0].document)
     write(fresh, lambda draft: draft.promise(promise(B, "web/4", lamport=4)))
     assert {p.slot for p in fresh.state.promises_of(B)} == {"web/2", "web/4"}
-    assert fresh.state.members[B].role is Role.MEMBER
+    assert fresh.state.members[B].role is MemberRole.MEMBER
 
 
 def test_promises_of_a_forgotten_node_are_dropped_and_come_back_when_it_returns() -> None:
@@ -397,7 +397,7 @@ def test_a_node_that_left_and_was_restored_from_a_backup_does_not_copy_facts_abo
     write(backup, lambda draft: draft.forget(B))
     begin(copies[0])
     meet(copies[0], backup)
-    assert copies[0].state.members[B].role is Role.MEMBER
+    assert copies[0].state.members[B].role is MemberRole.MEMBER
 
 
 @pytest.mark.long
@@ -407,7 +407,7 @@ def test_only_the_most_recently_departed_nodes_are_remembered() -> None:
     for stranger in strangers:
         write(copies[0], lambda draft, node=stranger: draft.forget(node))  # type: ignore[misc]
     begin(copies[0])
-    forgotten = {node for node, member in copies[0].state.members.items() if member.role is Role.FORGOTTEN}
+    forgotten = {node for node, member in copies[0].state.members.items() if member.role is MemberRole.FORGOTTEN}
     assert forgotten == set(strangers[-GONE_MAX:])
     assert copies[0].state.holders == (A, B)
 

@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import DocumentMember, Home, Move, PromiseState, Role, State
+from gary.core.deployments.documents.state import DocumentMember, MemberRole, PromiseState, State
 from gary.core.deployments.scheduling.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
 from gary.core.deployments.volumes.home_nodes import (
     GUESSED_TURN,
@@ -19,6 +19,7 @@ from gary.core.deployments.volumes.home_nodes import (
     slots_on_same_host,
     slots_with_leftover_data,
 )
+from gary.core.deployments.volumes.volume_locations import HomeRecord, MoveOrder
 from gary.model.identity import NodeId, Slot
 from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, A, B, C, D, members, promise, service, spec, state, view
@@ -26,11 +27,13 @@ from tests.gary.facts import G1, A, B, C, D, members, promise, service, spec, st
 DATA = Mount(MountType.VOLUME, "data", "/data")
 
 
-def home(node: NodeId, slot: Slot = "db/1", *, turn: int = 0, since: int = 1) -> Home:
-    return Home(node, slot, turn, since, ("data",), f"host-{node[-1]}")
+def home(node: NodeId, slot: Slot = "db/1", *, turn: int = 0, since: int = 1) -> HomeRecord:
+    return HomeRecord(node, slot, turn, since, ("data",), f"host-{node[-1]}")
 
 
-def db_state(*promises: Any, homes: tuple[Home, ...] = (), moves: tuple[Move, ...] = (), **service_: Any) -> State:
+def db_state(
+    *promises: Any, homes: tuple[HomeRecord, ...] = (), moves: tuple[MoveOrder, ...] = (), **service_: Any
+) -> State:
     db = service("db", **{"mounts": (DATA,), "partition": Partition.HOLD, **service_})
     return state(*promises, specs={G1: spec(db)}, homes=homes, moves=moves, format=2)
 
@@ -52,9 +55,9 @@ def test_of_two_nodes_with_data_the_one_that_started_first_is_the_home() -> None
 
 def test_an_operator_move_overrides_earlier_homes_but_not_later_ones() -> None:
     homes = (home(A), home(B, turn=1))
-    assert home_of(db_state(homes=homes[:1], moves=(Move("db/1", 1, ""),)), "db/1") == ""
-    assert home_of(db_state(homes=homes[:1], moves=(Move("db/1", 1, C),)), "db/1") == C
-    assert home_of(db_state(homes=homes, moves=(Move("db/1", 1, C),)), "db/1") == B
+    assert home_of(db_state(homes=homes[:1], moves=(MoveOrder("db/1", 1, ""),)), "db/1") == ""
+    assert home_of(db_state(homes=homes[:1], moves=(MoveOrder("db/1", 1, C),)), "db/1") == C
+    assert home_of(db_state(homes=homes, moves=(MoveOrder("db/1", 1, C),)), "db/1") == B
 
 
 def test_a_node_that_has_run_the_slot_is_its_home_before_it_records_that() -> None:
@@ -66,7 +69,7 @@ def test_a_node_that_has_run_the_slot_is_its_home_before_it_records_that() -> No
 def test_a_slot_without_a_home_starts_only_on_hosts_that_advertise_earlier_data() -> None:
     assert places(db_state(), view(owners=frozenset({D})), "db/1") == {D}
     assert places(db_state(homes=(home(A),)), view(owners=frozenset({D})), "db/1") == {A}
-    assert places(db_state(moves=(Move("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
+    assert places(db_state(moves=(MoveOrder("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
 
 
 def test_a_slot_without_a_home_starts_on_the_host_of_the_slots_that_share_its_data() -> None:
@@ -105,7 +108,9 @@ def test_a_slot_is_not_restarted_on_a_second_copy_of_the_data_even_if_its_home_i
     known = db_state(mine, promise(D, "db/1"), homes=(home(A, since=7), home(D, since=3)))
     assert reason_not_to_start(known, view(), mine) == Withdrawal("the replica's data is on another node", D)
     assert reason_not_to_start(known, view(), promise(D, "db/1")) is None
-    assert reason_not_to_start(db_state(mine, homes=(home(D),), moves=(Move("db/1", 1, ""),)), view(), mine) is None
+    assert (
+        reason_not_to_start(db_state(mine, homes=(home(D),), moves=(MoveOrder("db/1", 1, ""),)), view(), mine) is None
+    )
 
 
 def test_a_reader_starts_only_on_the_home_node_of_the_writer_even_if_that_is_down() -> None:
@@ -134,7 +139,7 @@ def test_a_node_without_data_ranks_itself_after_the_nodes_with_data() -> None:
     assert given is not None
     assert home_of(replace(known, homes=(given, home(B, since=7))), "db/1") == B
     assert demoted_home(db_state(homes=(home(A),)), A, "db/1") is None
-    assert demoted_home(db_state(homes=(home(A, turn=1), home(B)), moves=(Move("db/1", 1, A),)), A, "db/1") is None
+    assert demoted_home(db_state(homes=(home(A, turn=1), home(B)), moves=(MoveOrder("db/1", 1, A),)), A, "db/1") is None
 
 
 @given(st.data())
@@ -151,15 +156,15 @@ def test_at_least_one_node_with_data_starts_the_slot_under_any_views(data: st.Da
 
 
 def test_a_guessed_home_counts_only_after_all_hosts_with_earlier_data_have_reported() -> None:
-    remembered = db_state(moves=(Move("db/1", GUESSED_TURN, C),))
+    remembered = db_state(moves=(MoveOrder("db/1", GUESSED_TURN, C),))
     assert places(remembered, view(owners=frozenset({D})), "db/1") == {D}
     assert places(remembered, view(), "db/1") == {C}
-    ordered = db_state(moves=(Move("db/1", 1, C),))
+    ordered = db_state(moves=(MoveOrder("db/1", 1, C),))
     assert places(ordered, view(owners=frozenset({D})), "db/1") == {C}
 
 
 def test_a_host_with_unidentified_data_may_have_the_data_of_slots_without_a_home() -> None:
-    owner = {D: DocumentMember(Role.INVITED, D)}
+    owner = {D: DocumentMember(MemberRole.INVITED, D)}
     known = replace(db_state(homes=(home(A),), replicas=2), members=owner)
     assert slots_with_leftover_data(known, D) == ("db/2",)
     assert slots_with_leftover_data(known, B) == ()

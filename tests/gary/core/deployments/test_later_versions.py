@@ -16,7 +16,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS, Place, register
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
-from gary.core.deployments.documents.state import PromiseState, Role
+from gary.core.deployments.documents.state import MemberRole, PromiseState
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
 from gary.core.messaging.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
 from gary.model import formats
@@ -97,7 +97,7 @@ def test_facts_of_a_later_version_survive_replication_and_compaction(
     arrived = way(author.document)
     assert {place: arrived.facts[place].value for place in facts} == facts
     assert arrived.state.malformed == 0
-    assert arrived.state.members[A].role is Role.MEMBER
+    assert arrived.state.members[A].role is MemberRole.MEMBER
     assert KEY in arrived.state.operators
     assert arrived.state.promises == author.state.promises
     slot = assignments(arrived.state, view(B, (A, B)))["web/1"]
@@ -150,10 +150,10 @@ def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_do
     members[A].flush()
     assert {to for to, message in members[A].sent if isinstance(message, Sync)} == {B}
     members[A].sent.clear()
-    members[C].deployment.replication.compare(members[C].now)
+    members[C].deployment.sync.compare(members[C].now)
     for to, message in members[C].sent:
         members[to].hear(C, message)
-    members[A].deployment.replication.received_behind(C, Behind(ID, 0), members[A].now)
+    members[A].deployment.sync.received_behind(C, Behind(ID, 0), members[A].now)
     sent = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
     assert TooOld(ID, formats.FLOOR) in sent
     assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in sent)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import FactReader
-from gary.core.deployments.documents.state import PromiseState, Role, State
+from gary.core.deployments.documents.state import MemberRole, PromiseState, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
     ATTEMPTS_MAX,
@@ -259,13 +259,13 @@ def test_addresses_survive_epochs_even_on_a_host_that_is_down() -> None:
     assert ([host.addresses() for host in hosts], [host.state.allocation.subnets(NET) for host in hosts]) == before
 
 
-@pytest.mark.parametrize("role", [Role.LEFT, Role.FORGOTTEN])
-def test_the_subnets_of_a_member_that_left_or_was_forgotten_are_freed(role: Role) -> None:
+@pytest.mark.parametrize("role", [MemberRole.LEFT, MemberRole.FORGOTTEN])
+def test_the_subnets_of_a_member_that_left_or_was_forgotten_are_freed(role: MemberRole) -> None:
     one, other = application([A, B])
     other.keep("web/1")
     settle([one, other])
     assert set(one.state.allocation.subnets(NET)) == {B}
-    if role is Role.LEFT:
+    if role is MemberRole.LEFT:
         write(other.copy, lambda draft: draft.leave())
         meet(one.copy, other.copy)
     else:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from gary.core.commands.replies.update_json import updates, warnings
 from gary.core.deployments.documents.document_compaction import facts_to_copy
-from gary.core.deployments.documents.state import Stage, State, UpdateStatus
+from gary.core.deployments.documents.state import State, UpdateStage, UpdateStatus
 from gary.core.deployments.generations.history import ROLLBACKS_KEPT
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.model.identity import Generation, NodeId, next_clock
@@ -26,7 +26,7 @@ failures = st.lists(st.sampled_from(NAMES), unique=True, min_size=1)
 
 
 def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatus:
-    return UpdateStatus(node, f"{name}/1", generation, G1, G1, Stage.FAILED, "it ended")
+    return UpdateStatus(node, f"{name}/1", generation, G1, G1, UpdateStage.FAILED, "it ended")
 
 
 def decided(doc_state: State, node: NodeId) -> State:
@@ -78,8 +78,8 @@ def test_a_job_is_not_rolled_back_and_the_status_reports_that() -> None:
     assert "cannot roll back automatically" in updates(doc_state, view(A))[0]["reason"]
 
 
-@pytest.mark.parametrize("stage", Stage)
-def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: Stage) -> None:
+@pytest.mark.parametrize("stage", UpdateStage)
+def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: UpdateStage) -> None:
     before, after, status = Copy(A), Copy(A), replace(failure(A, "web"), stage=stage)
     draft = before.draft()
     draft.deploy(G1, OLD)
@@ -88,7 +88,7 @@ def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: Stage)
     draft.record_update_status(status)
     before.write(draft)
     after.document.commit_all(facts_to_copy(before.document, after.document))
-    assert (after.state.trials, G1 in after.state.specs) == ((status,), stage is not Stage.OVER)
+    assert (after.state.trials, G1 in after.state.specs) == ((status,), stage is not UpdateStage.OVER)
 
 
 @given(st.sampled_from([f"trials/{A}/web/1", f"rollbacks/{A}/web"]), st.binary(max_size=30))

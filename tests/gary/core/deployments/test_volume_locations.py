@@ -7,9 +7,9 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import places
-from gary.core.deployments.volumes.volume_locations import Location, since_after
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, since_after
 from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, A, B, C, promise, service, spec, state, view
 
@@ -17,14 +17,14 @@ NUMBERS = st.integers(0, 4)
 CLAIMS = st.lists(st.builds(Location, st.just("/srv"), st.just("1"), st.sampled_from([A, B, ""]), NUMBERS, NUMBERS))
 
 
-def mounting(*homes: Home, read_only: bool = False, **paths: str) -> State:
+def mounting(*homes: HomeRecord, read_only: bool = False, **paths: str) -> State:
     mounts = {name: (Mount(MountType.BIND, path, "/data", read_only=read_only),) for name, path in paths.items()}
     services = (service(name, mounts=own, partition=Partition.HOLD) for name, own in mounts.items())
     return state(specs={G1: spec(*services)}, homes=homes, format=2)
 
 
-def home(node: str, slot: str, path: str, *, turn: int = 0, since: int = 1) -> Home:
-    return Home(node, slot, turn, since, (path,), "host")
+def home(node: str, slot: str, path: str, *, turn: int = 0, since: int = 1) -> HomeRecord:
+    return HomeRecord(node, slot, turn, since, (path,), "host")
 
 
 @given(CLAIMS, NUMBERS, st.integers(1, 4))
@@ -53,7 +53,7 @@ def test_a_first_start_elsewhere_takes_no_data_from_a_slot_but_a_move_does() -> 
 
 
 def test_a_release_by_gary_0_14_also_releases_the_volume() -> None:
-    known = replace(mounting(home(A, "db/1", "/srv"), db="/srv"), moves=(Move("db/1", 1, B),))
+    known = replace(mounting(home(A, "db/1", "/srv"), db="/srv"), moves=(MoveOrder("db/1", 1, B),))
     assert places(known, view(), "db/1") == {B}
 
 

@@ -1,4 +1,4 @@
-"""Visit every state that a few nodes can reach with ``protocol`` and ``vote_wait`` of ``gary.core.replication.failover``.
+"""Visit every state that a few nodes can reach with ``protocol`` and ``vote_wait`` of ``replication.failover``.
 
 The model adds only what those modules expect of their caller, the network and the kernel.
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from gary.core.replication.failover import records
 from gary.core.replication.failover.protocol import Election, Position, Record, Term, Voter
-from gary.core.replication.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.replication.failover.records import Intent, Kind, LiveStage, Report, SavedGroup, Snapshot
 from gary.volumes.replication.snapshots import Store, StoredSnapshot
 
 NODE = st.sampled_from([digit * 32 for digit in "abc"])
@@ -65,10 +65,10 @@ def test_a_report_counts_as_repeated_only_if_nothing_but_its_number_or_time_diff
 
 @given(
     st.builds(Voter, NODE, TERM, TERM, NODE, RECORD, st.none() | TERM, st.booleans()),
-    st.sampled_from(Stage),
+    st.sampled_from(LiveStage),
     st.booleans(),
 )
-def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: Stage, is_fenced: bool) -> None:
+def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: LiveStage, is_fenced: bool) -> None:
     store = Store("deployment", "shop", "group", "db/1")
     saved = SavedGroup(
         store,

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import Position, Voter, force, step_down
-from gary.core.replication.failover.records import SavedGroup, Stage
+from gary.core.replication.failover.records import LiveStage, SavedGroup
 from gary.volumes.replication.snapshots import Store
 
 NEW = SavedGroup(Store("id", "shop", "group", "db/1"), Voter("A"))
@@ -39,8 +39,8 @@ def test_only_data_without_a_term_may_be_deleted_and_only_a_start_names_a_snapsh
         if saved.stage in stages.TRANSITIONS[event]:
             saved = STEPS[event](saved)
 
-        assert (saved.voter.live is None) == (saved.stage in (Stage.NONE, Stage.RELEASED))
-        assert (saved.start_from is not None) == (saved.stage is Stage.STARTING)
+        assert (saved.voter.live is None) == (saved.stage in (LiveStage.NONE, LiveStage.RELEASED))
+        assert (saved.start_from is not None) == (saved.stage is LiveStage.STARTING)
 
 
 @pytest.mark.parametrize("late_result", [stages.note_unknown_data_kept, stages.note_discarded])
@@ -48,9 +48,9 @@ def test_a_late_result_of_cleaning_up_leaves_a_home_ready(late_result):
     assert late_result(HOME) == HOME
 
 
-@pytest.mark.parametrize("stage", Stage)
+@pytest.mark.parametrize("stage", LiveStage)
 def test_a_home_can_step_down_whichever_stage_a_release_has_stored(stage):
-    assert stages.release(replace(HOME, stage=stage), step_down(HOME.voter)).stage is Stage.RELEASED
+    assert stages.release(replace(HOME, stage=stage), step_down(HOME.voter)).stage is LiveStage.RELEASED
 
 
 def test_an_import_over_live_data_is_impossible():

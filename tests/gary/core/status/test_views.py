@@ -9,8 +9,9 @@ import pytest
 
 from gary.core.commands.replies import status_json
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.state import DocumentMember, Home, PromiseState, Role
+from gary.core.deployments.documents.state import DocumentMember, MemberRole, PromiseState
 from gary.core.deployments.status.problems import problems
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName
@@ -90,7 +91,7 @@ def test_a_summary_is_one_line() -> None:
 
 
 def test_a_status_shows_each_slot_with_its_container_if_that_was_reported() -> None:
-    holders = {**members(A, B, D), C: DocumentMember(Role.INVITED, A)}
+    holders = {**members(A, B, D), C: DocumentMember(MemberRole.INVITED, A)}
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO, members=holders)
     shown = status_json.status(doc_state, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
     first, second = shown["slots"]
@@ -178,7 +179,7 @@ def test_endpoints_list_only_healthy_slots_on_live_nodes() -> None:
 
 def test_a_status_shows_the_location_and_size_of_data() -> None:
     db = service("db", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
-    doc_state = state(specs={G1: spec(db)}, homes=(Home(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
+    doc_state = state(specs={G1: spec(db)}, homes=(HomeRecord(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
     rows = status_json.data(doc_state, names, {E: report(E, sizes={"data": 7})})
     assert rows == [{"slot": "db/1", "source": "data", "node": E, "node_name": "host-5", "size_bytes": 7}]
     assert status_json.data(doc_state, names, {})[0]["size_bytes"] is None

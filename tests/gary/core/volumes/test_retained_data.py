@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import Home
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.volumes.retained_data import RetainedData
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
 from tests.gary.facts import A, B
 
-HOMES = (Home("", "db/1", 0, 3, ("data", "/srv/files"), "alpha"), Home("", "db/2", 1, 4, ("data",), "alpha"))
-REMOTE = Home(A, "db/3", 0, 5, ("data",), "beta")
+HOMES = (
+    HomeRecord("", "db/1", 0, 3, ("data", "/srv/files"), "alpha"),
+    HomeRecord("", "db/2", 1, 4, ("data",), "alpha"),
+)
+REMOTE = HomeRecord(A, "db/3", 0, 5, ("data",), "beta")
 
 
 def test_retained_data_records_survive_a_restart_until_they_are_forgotten() -> None:
@@ -37,7 +40,7 @@ def test_a_removed_volume_is_dropped_from_the_records() -> None:
 
 def test_adopted_volumes_are_remembered_until_they_are_removed_too() -> None:
     data = RetainedData({})
-    data.remember("d1", [Home("", "db/1", 0, 3, ("data",), "alpha", is_adopted=True)])
+    data.remember("d1", [HomeRecord("", "db/1", 0, 3, ("data",), "alpha", is_adopted=True)])
     data.lose("d1", ("data",))
     assert data.deployments == ("d1",)
     data.lose("d1", ("db/1",))

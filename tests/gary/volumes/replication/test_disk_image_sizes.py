@@ -7,20 +7,20 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.volumes.replication.disk_image_sizes import ImageUsage, Sizes, wanted_sizes
+from gary.volumes.replication.disk_image_sizes import DiskImageUsage, Sizes, wanted_sizes
 from gary.volumes.replication.snapshots import IMAGE_BYTES_MIN, MIB
 
 SIZES = st.one_of(st.integers(0, 600), st.integers(0, 40_000)).map(lambda size: size * MIB)
 
 
 @st.composite
-def usages(draw) -> ImageUsage:
+def usages(draw) -> DiskImageUsage:
     reserved = IMAGE_BYTES_MIN + draw(SIZES)
     size = reserved + draw(SIZES)
     chunk_bytes, chunks_end = sorted(draw(st.integers(20, size // MIB)) * MIB for _ in range(2))
     limits = Sizes(*sorted(reserved + draw(SIZES) for _ in range(2)))
     is_live = draw(st.booleans())
-    return ImageUsage(
+    return DiskImageUsage(
         Sizes(reserved, size), limits, draw(SIZES), chunk_bytes, chunks_end, is_live, draw(SIZES) * is_live
     )
 

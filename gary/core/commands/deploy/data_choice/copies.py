@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from gary.core.commands.deploy.data_choice.reports import Claim, Ordinary, Report, Stored
+from gary.core.commands.deploy.data_choice.reports import Claim, DataReport, Ordinary, Stored
 from gary.core.deployments.generations.deploy_notices import CLOCK_TOLERANCE_S
 from gary.core.io.project_requests import DataUsage
 from gary.core.replication.failover.records import decode_record
@@ -72,7 +72,7 @@ class Findings:
 
     names: Sequence[str]
     own: str
-    reports: Mapping[NodeId, Report]
+    reports: Mapping[NodeId, DataReport]
     wall_s: float
     gone: Collection[NodeId] = ()
     unheard: Sequence[NodeId] = ()

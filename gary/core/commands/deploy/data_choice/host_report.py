@@ -15,8 +15,8 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy.data_choice.reports import (
     Anonymous,
     Claim,
+    DataReport,
     Ordinary,
-    Report,
     Similar,
     Sought,
     Stored,
@@ -32,7 +32,7 @@ from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import DataUsage, InspectData, InspectedData, SurveyEngine
 from gary.core.io.snapshot_requests import OpenStore, anonymous_volumes_of
-from gary.core.replication.failover.records import SavedGroup, Stage, encode_record
+from gary.core.replication.failover.records import LiveStage, SavedGroup, encode_record
 from gary.core.volumes.path_search import HashedPath, Search, salted_hash, trail
 from gary.model.identity import DeploymentId, index_of, service_of
 from gary.spec.host_data import is_within
@@ -68,7 +68,7 @@ class _Search:
         """Whether an export of the data is running."""
         return any(self._node.replicator.is_changing(saved.store.deployment) for saved, _, _ in self._groups())
 
-    async def report(self, *, measures: bool) -> Report:
+    async def report(self, *, measures: bool) -> DataReport:
         groups, anonymous = list(self._groups()), await self._anonymous()
         volumes = {each.word for each in self._sought if not each.trail}
         volumes.update(self._hash(name) for names in anonymous.values() for name in names)
@@ -78,7 +78,7 @@ class _Search:
         request = InspectData(paths, frozenset(volumes), stores, MEASURING_S * measures)
         found = await self._node.tasks.io(request)
         filled = {item: [*filter(None, map(found.ordinary.get, names))] for item, names in anonymous.items()}
-        return Report(
+        return DataReport(
             tuple(self._ordinary(found)),
             tuple(self._claims()),
             tuple(self._stored(saved, item, name, found.stored.get(saved.store)) for saved, item, name in groups),
@@ -138,7 +138,7 @@ class _Search:
         return paths
 
     def _stored(self, saved: SavedGroup, item: int, name: str, entries: Mapping[DataMount, DataUsage] | None) -> Stored:
-        store, record, is_ready = saved.store, encode_record(saved.voter.record), saved.stage is Stage.READY
+        store, record, is_ready = saved.store, encode_record(saved.voter.record), saved.stage is LiveStage.READY
         usages = [
             usage
             for mount, usage in (entries or {}).items()
@@ -146,7 +146,11 @@ class _Search:
             or mount.name == f"{store.application}_{name}"
         ]
         has_data = saved.has_store and (entries is None or bool(usages) or not is_ready)
-        owner, index, is_importing = self._hash(store.deployment), index_of(store.name), saved.stage is Stage.IMPORTING
+        owner, index, is_importing = (
+            self._hash(store.deployment),
+            index_of(store.name),
+            saved.stage is LiveStage.IMPORTING,
+        )
         application = "" if owner == self._own else store.application
         return Stored(item, owner, index, application, store.group, record, has_data, is_importing, _total(usages))
 

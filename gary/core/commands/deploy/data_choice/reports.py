@@ -91,7 +91,7 @@ class Similar:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class DataReport:
     ordinary: tuple[Ordinary, ...] = ()
     claims: tuple[Claim, ...] = ()
     stored: tuple[Stored, ...] = ()
@@ -111,7 +111,7 @@ _WORDS: Final = list_of(text(limits.WORD_MAX))
 _USAGE: Final = reader_of(DataUsage)
 read_sought: Final = list_of(reader_of(Sought, trail=_WORDS, aliases=_WORDS))
 read_report: Final = reader_of(
-    Report,
+    DataReport,
     ordinary=list_of(reader_of(Ordinary, usage=_USAGE)),
     claims=list_of(reader_of(Claim)),
     stored=list_of(reader_of(Stored, record=_record, usage=_USAGE)),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.data_choice.choice import Chooser, Unit, Wanted
 from gary.core.commands.deploy.data_choice.copies import Copy, Findings, copies_of
-from gary.core.commands.deploy.data_choice.reports import Report, Sought, read_report
+from gary.core.commands.deploy.data_choice.reports import DataReport, Sought, read_report
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.commands.volume_names import splits_of
@@ -156,7 +156,7 @@ class _Search:
         self._id = here.enrolment.id_of(spec.name)
         self._salt = here.random_hex(SALT_SIZE_BYTES)
         self._wanted = {name: wanted for unit in units for wanted in unit.copies for name in wanted.names}
-        self._reports: dict[NodeId, Report] = {}
+        self._reports: dict[NodeId, DataReport] = {}
         self._errors: dict[NodeId, str] = {}
 
     async def ask(self, nodes: Sequence[NodeId], *, measures: bool) -> Findings:
@@ -198,7 +198,7 @@ class _Search:
         key = relative_path_suffix(mount) if mount.beside else ""
         return salted_hash(self._salt, wanted.service + (key or f":{mount.source}"))
 
-    def _permitted(self, report: Report, own: str) -> Report:
+    def _permitted(self, report: DataReport, own: str) -> DataReport:
         """A key with the role deploy neither gets the data of another application nor learns of it."""
         claims = (each for each in report.claims if each.owner == own or not self._is_confined)
         stored = (each for each in report.stored if each.owner == own or not self._is_confined)

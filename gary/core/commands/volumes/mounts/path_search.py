@@ -16,7 +16,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
 from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
-from gary.core.deployments.documents.state import Home
+from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.host.host_policy import normalised
 from gary.core.volumes.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
@@ -213,7 +213,7 @@ def _deployed_versions(
     return {trail(salt, normalised(mount.source)): (*mount.replaces, mount.imprint) for mount in mounts}
 
 
-def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
+def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[HomeRecord]:
     """Return where a removed deployment had data on this host, or nothing if the deployment still exists.
 
     This reveals nothing new: the requester would learn the same by deploying that name again.
@@ -222,7 +222,7 @@ def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
     return () if is_deployed else here.retained_data.of(id)
 
 
-def index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
+def index_by_suffix(homes: Sequence[HomeRecord], salt: str) -> dict[str, str]:
     """Index the host paths of ``homes`` by the salted hash of the service name plus each suffix of the path.
 
     If two paths have the same suffix, the shorter path wins.
