@@ -195,7 +195,7 @@ def claim_slot(cluster, host, slot):
     def write(agent, now):
         (deployment,) = agent.deployments.values()
         draft = deployment.document.draft()
-        deployment.slot_supervisor.admission.claim(draft, deployment.state, deployment.view(), slot)
+        deployment.local_slots.admission.claim(draft, deployment.state, deployment.view(), slot)
         deployment.write(draft, now)
         return agent.here.take_effects()
 

@@ -41,7 +41,7 @@ def leftovers(cluster):
             "event listeners": here.events.listeners,
             "leaving": here.advertising.is_leaving,
             "rebalancing": any(each.handover.is_rebalancing for each in here.deployments.values()),
-            "one-offs": any(each.slot_supervisor.one_offs.runs for each in here.deployments.values()),
+            "one-offs": any(each.local_slots.one_offs.runs for each in here.deployments.values()),
         }.items()
         if is_left
     }

@@ -72,22 +72,22 @@ class ClosedSlots:
         self._wanted = wanted
         if not self._is_busy and (self._is_due or (wanted != self._applied and not self._error)):
             self._send(wanted)
-        supervisor = deployment.slot_supervisor
+        local_slots = deployment.local_slots
         # The rules of an earlier agent are still in place, and a stop could interrupt a database's initialization.
         has_booted = self._node.advertising.host_epoch == self._node.boot_epoch
         known = (slot for slot in wanted if has_booted or self._error or slot in self._applied)
         unclosed = (slot for slot in known if not self.is_closed(slot))
         waiting = dict.fromkeys(unclosed, self._error or restores.RESTORING)
         if waiting != self.waiting:
-            others = {slot: reason for slot, reason in supervisor.stopped_for_now.items() if slot not in self.waiting}
-            self.waiting, supervisor.stopped_for_now = waiting, {**others, **waiting}
+            others = {slot: reason for slot, reason in local_slots.stopped_for_now.items() if slot not in self.waiting}
+            self.waiting, local_slots.stopped_for_now = waiting, {**others, **waiting}
             self._node.evaluate(deployment.id)
 
     def end(self) -> None:
         """Open all slots, because the application or its backup settings were removed."""
         self._has_ended = True
         if self.waiting:
-            self._deployment.slot_supervisor.stopped_for_now = {}
+            self._deployment.local_slots.stopped_for_now = {}
         if self._applied or self._is_busy or self._is_due:
             self._node.questions.ask(KeepClientsOut(self._deployment.id, ()), lambda _: None, self._tell)
 

@@ -106,10 +106,10 @@ class Restorer:
         if (
             promise is None
             or promise.state is PromiseState.WITHDRAWN
-            or slot in deployment.slot_supervisor.paused(deployment.state)
+            or slot in deployment.local_slots.paused(deployment.state)
         ):
             return ""
-        container = promised_container(deployment.state, deployment.slot_supervisor.containers(), promise)
+        container = promised_container(deployment.state, deployment.local_slots.containers(), promise)
         is_ready = container is not None and container.state is ContainerState.RUNNING
         return container.id if container is not None and is_ready and container.health is Health.HEALTHY else ""
 
@@ -127,11 +127,11 @@ class Restorer:
             if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in data_on(state, node))
         ]
         done += [slot for slot in pending if slot in self._record().loaded and self._closed.is_open(slot)]
-        if done and not self._deployment.slot_supervisor.stopped_for_now:
+        if done and not self._deployment.local_slots.stopped_for_now:
             self._write(replace(self._record(), done=(*self._record().done, *done)))
 
     async def _place(self, source: PartSource, parts: Mapping[int, BackupPart], job: Job) -> None:
-        here, supervisor = self._node, self._deployment.slot_supervisor
+        here, local_slots = self._node, self._deployment.local_slots
         began_at, self._has_switched = here.clock.now, False
         try:
             await self._replace_data(job, source, parts)
@@ -150,11 +150,11 @@ class Restorer:
         unused = tuple(sorted({*record.unused}.difference(self._slots) | dumps))
         record = replace(record, placed=(*record.placed, *parts), failure="", copy="", staged=(), unused=unused)
         # If the slots started before the record is on disk, a crash would replace what they wrote.
-        supervisor.stopped_for_now = {**self._closed.waiting, **dict.fromkeys(self._slots, restores.RESTORING)}
+        local_slots.stopped_for_now = {**self._closed.waiting, **dict.fromkeys(self._slots, restores.RESTORING)}
         try:
             await wait_for(self._write, record)
         finally:
-            supervisor.stopped_for_now = self._closed.waiting
+            local_slots.stopped_for_now = self._closed.waiting
         self._tell(f"restored the files of {', '.join(self._slots)}")
 
     async def _replace_data(self, job: Job, source: PartSource, parts: Mapping[int, BackupPart]) -> None:
@@ -178,7 +178,7 @@ class Restorer:
         """An agent that has just started sees no containers until their engine has answered."""
         engines, services = self._node.engines, filter(None, map(self._deployment.state.service, self._slots))
         is_known = all(engines.away_since(engines.runtime_for(service)) is None for service in services)
-        return is_known and self._deployment.slot_supervisor.have_stopped(self._slots)
+        return is_known and self._deployment.local_slots.have_stopped(self._slots)
 
     async def _switch(
         self, job: Job, source: PartSource, owner: DataOwner, parts: Mapping[int, BackupPart]

@@ -101,7 +101,7 @@ class SlotBackup:
         backup = backup_of(self._deployment.state)
         if backup is None or self._obstacle():
             raise TaskFailed(self._obstacle() or "the application has no backup settings")
-        while reason := self._deployment.slot_supervisor.one_offs.reason_to_wait(self.slots):
+        while reason := self._deployment.local_slots.one_offs.reason_to_wait(self.slots):
             self.job.step = f"waiting: {reason}"
             await self.job.tasks.sleep(ONE_OFF_POLL_S)
         self._check_engines()
@@ -147,7 +147,7 @@ class SlotBackup:
         return plan_parts(deployment.state, local, slots, data, snapshot)
 
     async def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> None:
-        containers = self._deployment.slot_supervisor.containers().get(slot, ())
+        containers = self._deployment.local_slots.containers().get(slot, ())
         running = next((container for container in containers if container.state is ContainerState.RUNNING), None)
         if running is None:
             raise TaskFailed(f"cannot dump {slot}: it is not running")
@@ -188,23 +188,23 @@ class SlotBackup:
             self._parts.append(replace(item.part, snapshot=saved.snapshot, size_bytes=size_bytes))
 
     async def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> None:
-        here, supervisor, job = self._node, self._deployment.slot_supervisor, self.job
+        here, local_slots, job = self._node, self._deployment.local_slots, self.job
         self._stopped = slots = sorted({slot for item in planned for slot in item.stopped})
         named, began = ", ".join(slots), here.clock.now
         late = f"gave up after {named} had been stopped for {backup.max_downtime_s:g} s (max_downtime)"
         deadline = here.clock.after(backup.max_downtime_s, lambda now: job.abort(late))
-        supervisor.stopped_for_now = dict.fromkeys(slots, STOPPED_FOR_BACKUP)
+        local_slots.stopped_for_now = dict.fromkeys(slots, STOPPED_FOR_BACKUP)
         here.evaluate(self._deployment.id)
         try:
             job.step = f"stopping {named}"
-            while not supervisor.have_stopped(slots):
+            while not local_slots.have_stopped(slots):
                 await job.tasks.sleep(STOP_POLL_S)
             self._check_engines()
             job.step = f"reading the files again while {named} {'are' if slots[1:] else 'is'} stopped"
             await self._save(access, planned)
         finally:
             self._stopped_s, self._resumed_at = here.clock.now - began, here.clock.now
-            supervisor.stopped_for_now = {}
+            local_slots.stopped_for_now = {}
             here.clock.forget(deadline)
             here.evaluate(self._deployment.id)
 
@@ -217,7 +217,7 @@ class SlotBackup:
 
 def _may_have_data(deployment: Deployment, slot: Slot) -> bool:
     """Whether the slot writes to a volume or path. Without a container, its anonymous volumes are unknown."""
-    state, containers = deployment.state, deployment.slot_supervisor.containers().get(slot, ())
+    state, containers = deployment.state, deployment.local_slots.containers().get(slot, ())
     service = state.service(slot)
     is_unknown = not containers and service is not None and bool(service.image)
     return is_unknown or bool(data_mounts(state, (slot,))) or any(item.anonymous_volumes for item in containers)

@@ -83,19 +83,19 @@ class Deployment:
     ) -> None:
         self.id = id
         self.sync = DocumentSync(
-            id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
+            id, document, here, lambda: self.local_slots.slots_here(self.state), now, is_restored=is_restored
         )
         self.data_gate = DataGate(id, here, self.sync)
         self._findings = FindingPublisher(id, here, self.sync)
         self._renumbering = Renumbering(id, here)
         self._drains = Drains(id, here, self.sync, self.view, lambda: self.network_state)
         self.recruitment = Recruitment(id, here, self._renumbering, self.sync)
-        self.slot_supervisor: SlotSupervisor = SlotSupervisor(id, here, self.sync, self._drains, self._renumbering)
-        self.handover = self.slot_supervisor.handover
+        self.local_slots: SlotSupervisor = SlotSupervisor(id, here, self.sync, self._drains, self._renumbering)
+        self.handover = self.local_slots.handover
         self.memory = ReplicaMemory(
-            id, here, self.sync, self.view, self.slot_supervisor.newcomers, self.slot_supervisor.starting_first
+            id, here, self.sync, self.view, self.local_slots.newcomers, self.local_slots.starting_first
         )
-        self.departure = Departure(id, here, self.sync, self.slot_supervisor, self.view)
+        self.departure = Departure(id, here, self.sync, self.local_slots, self.view)
         self.inviter = Inviter(id, here, self.sync, self.departure, self.view, self.evaluate)
         self._node = here
         self._notices = DeployNotices(here, document.state)
@@ -104,7 +104,7 @@ class Deployment:
         self._deploys = AutomaticDeploys(id, here, self.sync, self.view, pending_deploy)
         self._retained_data = RetainedDataReport(id, here, self.sync, self.view)
         self._network_state = NetworkState()
-        self._stop_order = StopOrder(id, here, self.sync, self.slot_supervisor)
+        self._stop_order = StopOrder(id, here, self.sync, self.local_slots)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
@@ -139,7 +139,7 @@ class Deployment:
     @property
     def local_state(self) -> State:
         """The state with this node's one-off containers, which are not in the document."""
-        return self.slot_supervisor.one_offs.local_state(self.state)
+        return self.local_slots.one_offs.local_state(self.state)
 
     @property
     def network_state(self) -> State:
@@ -246,10 +246,10 @@ class Deployment:
             draft.stay(sender)
         self._retained_data.record(draft)
         for slot in invitation.slots:
-            reason, room = self.slot_supervisor.admission.consider(sender, state, view, slot, room, len(accepted), now)
+            reason, room = self.local_slots.admission.consider(sender, state, view, slot, room, len(accepted), now)
             if reason is None:
                 accepted.append(slot)
-                self.slot_supervisor.admission.claim(draft, state, view, slot)
+                self.local_slots.admission.claim(draft, state, view, slot)
             else:
                 declined.append((slot, reason))
         self._claim_addresses(state, view, accepted, draft, now)
@@ -270,12 +270,12 @@ class Deployment:
 
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
         """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
-        self.slot_supervisor.operated(self.state, slot, error, now)
+        self.local_slots.operated(self.state, slot, error, now)
         self.evaluate_soon(now)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
         """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
-        self.slot_supervisor.created(self.state, slot, error, now)
+        self.local_slots.created(self.state, slot, error, now)
         self.evaluate_soon(now)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
@@ -374,7 +374,7 @@ class Deployment:
         state = self.state
         self._notices.consider(self.document)
         compare_at = self.sync.compare_if_due(now)
-        self.slot_supervisor.one_offs.advance(state, now, wake_up)
+        self.local_slots.one_offs.advance(state, now, wake_up)
         if state.is_removed:
             self._finish_removal(now, wake_up)
         elif self.sync.is_leaving or self.departure.is_gone(state):
@@ -421,8 +421,8 @@ class Deployment:
 
     def _reconcile(self, state: State, now: float, wake_up: WakeUp) -> None:
         """Write this node's changes, invite nodes for unassigned slots, then start and stop containers."""
-        self.slot_supervisor.follow_leases(state, wake_up)
-        view, draft, containers = self.view(), self.document.draft(), self.slot_supervisor.containers()
+        self.local_slots.follow_leases(state, wake_up)
+        view, draft, containers = self.view(), self.document.draft(), self.local_slots.containers()
         self.sync.check_synced(now, wake_up)
         self.sync.check_synced_with_all(now, wake_up)
         self.departure.record_membership(state, draft)
@@ -435,14 +435,14 @@ class Deployment:
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
         for slot in own:
-            self.slot_supervisor.admission.claim(draft, state, view, slot)
+            self.local_slots.admission.claim(draft, state, view, slot)
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
-        self.slot_supervisor.operate(self.view(), containers, now, wake_up)
+        self.local_slots.operate(self.view(), containers, now, wake_up)
         if state.stopped_services and self.sync.is_synced:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
-            self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
+            self.local_slots.one_offs.advance(self.state, now, wake_up)
         self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up)
 
@@ -450,14 +450,14 @@ class Deployment:
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> Sequence[Slot]:
         """Continue this node's take-over from Docker Compose, if it has one. Return the slots that it must claim."""
-        supervisor = self.slot_supervisor
+        local_slots = self.local_slots
         if state.take_over is None or state.take_over.node != self._node.node:
-            supervisor.take_over = None
+            local_slots.take_over = None
             return ()
         from gary.core.deployments.containers.take_over import TakeOverSteps, unclaimed_slots
 
-        steps = supervisor.take_over or TakeOverSteps(self.id, self._node, self.sync, self.evaluate)
-        supervisor.take_over = steps
+        steps = local_slots.take_over or TakeOverSteps(self.id, self._node, self.sync, self.evaluate)
+        local_slots.take_over = steps
         if not self.sync.is_synced:  # The application may have been removed meanwhile.
             return ()
         steps.advance(state.take_over, containers, draft, now, wake_up)
@@ -466,22 +466,22 @@ class Deployment:
     def _record_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
-        self.slot_supervisor.observe_containers(state, containers, now, wake_up)
+        self.local_slots.observe_containers(state, containers, now, wake_up)
         self.handover.observe_exits(state, self._node.engines.exited(self.id))
         self.handover.reconnecting = slots_to_reconnect(self.id, self._node, state, containers)
         if self.sync.is_synced:
             waiting = self._stop_order.waiting(now, wake_up)
-            self.slot_supervisor.update_promises(state, view, containers, waiting, draft, now, wake_up)
+            self.local_slots.update_promises(state, view, containers, waiting, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
-            for slot in self.slot_supervisor.admission.adoptable(state, view, containers):
-                self.slot_supervisor.admission.claim(draft, state, view, slot)
+            for slot in self.local_slots.admission.adoptable(state, view, containers):
+                self.local_slots.admission.claim(draft, state, view, slot)
 
     def _claim_addresses(
         self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float
     ) -> None:
-        local = self.slot_supervisor.one_offs.local_state(state)
+        local = self.local_slots.one_offs.local_state(state)
         if local.networks and self.sync.is_synced:
-            self._renumbering.claim(local, view, promised, self.slot_supervisor.slots_here(local), draft, now)
+            self._renumbering.claim(local, view, promised, self.local_slots.slots_here(local), draft, now)
 
     # Removal
 
@@ -492,7 +492,7 @@ class Deployment:
         """
         self._stop_order.report_exits(now)
         state = self.state
-        self._is_emptied = self.slot_supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
+        self._is_emptied = self.local_slots.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.sync.end_waiting()
         nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
         if nothing_is_left and not self.sync.unwritten:

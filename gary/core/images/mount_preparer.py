@@ -217,7 +217,7 @@ class MountPreparer:
     def _needed_by(self, id: DeploymentId) -> frozenset[str]:
         """Return the fingerprints of a deployment's containers that exist, are promised or are being started."""
         deployment = self._node.deployments.get(id)
-        if deployment is None or not deployment.slot_supervisor.is_busy:
+        if deployment is None or not deployment.local_slots.is_busy:
             self._launched.pop(id, None)
         present = (container.labels.fingerprint for container in self._node.engines.containers(id))
         return frozenset((*self._promised(id), *self._launched.get(id, ()), *present))

@@ -118,7 +118,7 @@ class SharedNetworks:
 
     def _list_guests(self, deployment: Deployment) -> list[_Guest]:
         state = deployment.network_state
-        slots = deployment.slot_supervisor.slots_here(state)
+        slots = deployment.local_slots.slots_here(state)
         found = self._applications[deployment.id] = [
             (self._enrolment.id_of(network.external_name), network.key, guest)
             for network, guest in guests(deployment.id, state, deployment.view(), slots)

@@ -50,7 +50,7 @@ def unfinished_slots(deployments: Iterable[Deployment], node: NodeId) -> list[Lo
     for deployment in _without_drills(deployments):
         state, handover = deployment.state, deployment.handover
         own = state.promises_of(node)
-        containers = deployment.slot_supervisor.containers()
+        containers = deployment.local_slots.containers()
         slots = {slot for slot in containers if any(c.state is ContainerState.RUNNING for c in containers[slot])}
         slots -= {promise.slot for promise in own}
         for promise in own:

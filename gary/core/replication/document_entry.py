@@ -80,14 +80,14 @@ def _claim_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None,
     for slot in filter(state.wants, spec.slots):
         old = next((p for p in state.by_slot.get(slot, ()) if before and p.node == before.record.home), None)
         once_healthy = old is not None and old.once_healthy
-        deployment.slot_supervisor.admission.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
+        deployment.local_slots.admission.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
         if old is not None and old.node != here.node:
             inherit_completion(state, old.node, here.node, slot, draft)
 
 
 def _pause_slots(group: Participant, draft: Draft) -> None:
     """Announce the stop for the import. In a later change, members would first see a new group with healthy slots."""
-    paused = group.deployment.slot_supervisor.paused(group.state)
+    paused = group.deployment.local_slots.paused(group.state)
     for promise in group.state.promises_of(group.here.node):
         if promise.slot in paused and promise.slot in group.slots:
             draft.promise(as_paused(promise, group.here.boot_epoch, paused[promise.slot]))

@@ -104,7 +104,7 @@ class Lease:
         return len(group.record.all_voters) > 1 or all(map(self.addresses_of, filter(group.state.wants, group.slots)))
 
     def _wanted_addresses(self) -> frozenset[str]:
-        one_offs = self._group.deployment.slot_supervisor.one_offs.addresses(self._group.data_slots)
+        one_offs = self._group.deployment.local_slots.one_offs.addresses(self._group.data_slots)
         current = one_offs.union(*map(self.addresses_of, self._group.slots))
         return current if current >= self.addresses or self._group.has_stopped() else current | self.addresses
 

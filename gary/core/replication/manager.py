@@ -178,7 +178,7 @@ class ReplicationManager:
     def _decisions(self, deployment: Deployment) -> object:
         state = deployment.state
         waits = [self.lack(deployment.id, state, promise.slot) for promise in state.promises_of(self._node.node)]
-        one_offs = deployment.slot_supervisor.one_offs.runs
+        one_offs = deployment.local_slots.one_offs.runs
         leased = [group.lease.addresses for group in self.groups(deployment.id).values()] if one_offs else ()
         return self.reasons_to_stop(deployment.id), self.leases(deployment.id), waits, leased
 

@@ -515,10 +515,10 @@ class Participant:
 
     def has_stopped(self) -> bool:
         """Whether it is certain that no container on this node uses the group's data."""
-        supervisor = self.deployment.slot_supervisor
-        if self.engine_away_since() is not None or not supervisor.have_stopped(self.data_slots):
+        local_slots = self.deployment.local_slots
+        if self.engine_away_since() is not None or not local_slots.have_stopped(self.data_slots):
             return False
-        return (supervisor.containers().keys() & supervisor.paused(self.state)).isdisjoint(self.slots)
+        return (local_slots.containers().keys() & local_slots.paused(self.state)).isdisjoint(self.slots)
 
     # Snapshots of the live data
 

@@ -74,20 +74,20 @@ class StartFailures:
         return next((f"{slot} does not start: {describe(cause)}" for slot, cause in causes if cause), "")
 
     def _may_be_recovering(self, promise: Promise) -> bool:
-        restarts = self._group.deployment.slot_supervisor.restart_states.get(promise.slot, RestartState())
+        restarts = self._group.deployment.local_slots.restart_states.get(promise.slot, RestartState())
         return restarts.is_spared and (promise.is_slow_to_start or restarts.failures < FAILURES_TO_FAIL)
 
     def _cause(self, promise: Promise, waiting_since: dict[Slot, float]) -> str:
-        group, slot, supervisor = self._group, promise.slot, self._group.deployment.slot_supervisor
+        group, slot, local_slots = self._group, promise.slot, self._group.deployment.local_slots
         version, node = self._healthy.get(slot, (None, ""))
         if not node or version != self._version(promise) or promise.state is PromiseState.WITHDRAWN:
             return ""
-        restarts = supervisor.restart_states.get(slot, RestartState())
+        restarts = local_slots.restart_states.get(slot, RestartState())
         if restarts.failures or restarts.completed:
             is_own_fault = code_of(restarts.reason) in _PROGRAM_FAILURES and node == group.here.node
             return "" if is_own_fault or promise.state is not PromiseState.FAILING else restarts.reason
         is_fetching = promise.reason_code is ReasonCode.WAITING_FOR_CONTENT and promise.state is PromiseState.STARTING
-        if is_fetching or not supervisor.have_stopped([slot]) or slot in supervisor.paused(group.state):
+        if is_fetching or not local_slots.have_stopped([slot]) or slot in local_slots.paused(group.state):
             return ""
         if awaited_before_start(group.state, group.deployment.view(), promise):
             return ""

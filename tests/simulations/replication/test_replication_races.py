@@ -178,8 +178,8 @@ def test_a_released_replica_is_not_claimed_again_while_its_connections_drain():
     world.cluster.run(10.0)
     (home,), (other,) = ([h for h in world.serving() if slot in slots_on(world, h)] for slot in ("web/1", "web/2"))
     (deployment,) = home.agent.deployments.values()
-    claims, claim = [], deployment.slot_supervisor.admission.claim
-    deployment.slot_supervisor.admission.claim = lambda *arguments: (
+    claims, claim = [], deployment.local_slots.admission.claim
+    deployment.local_slots.admission.claim = lambda *arguments: (
         claims.append(arguments) or len(claims) > 3 or claim(*arguments)
     )
     world.cluster.answer(home, "release", {"app": "shop", "slot": "web/1", "to": other.name})

@@ -76,8 +76,8 @@ def test_a_replaced_home_does_not_adopt_its_container_while_the_new_home_seems_d
     world.cluster.run(2.0)
     (new,) = (host for host in world.serving() if host is not old)
     (stale,), (current,) = (host.agent.deployments.values() for host in (old, new))
-    supervisor = stale.slot_supervisor
-    assert supervisor.admission.adoptable(current.state, stale.view(), supervisor.containers()) == []
+    local_slots = stale.local_slots
+    assert local_slots.admission.adoptable(current.state, stale.view(), local_slots.containers()) == []
 
 
 def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_was_lost() -> None:

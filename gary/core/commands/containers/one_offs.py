@@ -146,9 +146,7 @@ class _Session:
         self.id, self.owner, self.deployment = here.random_hex(_ID_SIZE_BYTES), forwarded_owner(command), deployment
         self._here, self._responder, self._changed = here, command.responder, Future[None]()
         plan = OneOffPlan(service, request.networks, place.data_slots, place.network_owner)
-        self.run = deployment.slot_supervisor.one_offs.begin(
-            deployment.state, plan, lambda run: self._changed.set(), first
-        )
+        self.run = deployment.local_slots.one_offs.begin(deployment.state, plan, lambda run: self._changed.set(), first)
         here.supply.look_soon(deployment.id)
         here.evaluate(deployment.id)
 
@@ -229,7 +227,7 @@ def _obstacle(here: CommandedNode, deployment: Deployment, request: OneOffReques
     state, slots = deployment.state, request.place.data_slots
     if request.node != here.node:
         return "its data has just moved to another node"
-    if len(deployment.slot_supervisor.one_offs.runs) >= RUNS_MAX:
+    if len(deployment.local_slots.one_offs.runs) >= RUNS_MAX:
         return f"{here.settings.name} already has {RUNS_MAX} one-off containers of {state.name}"
     groups = [group for group in here.replicator.groups(deployment.id).values() if {*slots} & {*group.local.slots}]
     if any(map(state.data_moves.of, slots)) or any(group.home.is_operating for group in groups):

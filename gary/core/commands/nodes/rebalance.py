@@ -82,7 +82,7 @@ async def offer_slots(here: CommandedNode, command: Command, deployment: Deploym
     for slot in own:
         handover.request(slot, here.clock.now + OFFER_S * here.pace)
     here.evaluate(deployment.id)
-    return {"is_gone": not own and deployment.slot_supervisor.slots_here(state).isdisjoint(slots)}
+    return {"is_gone": not own and deployment.local_slots.slots_here(state).isdisjoint(slots)}
 
 
 def _rooms(here: CommandedNode, nodes: Sequence[NodeId]) -> Rooms:

@@ -207,7 +207,7 @@ def own_report(group: Group) -> MemberReport:
 
 def _without_mounts(group: Group) -> list[Slot]:
     """Only a container shows the volumes that its image declares."""
-    local, containers = group.local, group.local.deployment.slot_supervisor.containers()
+    local, containers = group.local, group.local.deployment.local_slots.containers()
     return [
         slot
         for slot in local.slots

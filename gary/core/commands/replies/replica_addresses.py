@@ -28,7 +28,7 @@ REPLICA: Json = {
 
 def local_replicas(here: CommandedNode, deployment: Deployment) -> list[Json]:
     """Return this node's running replicas, healthy or not."""
-    state, containers, found = deployment.state, deployment.slot_supervisor.containers(), []
+    state, containers, found = deployment.state, deployment.local_slots.containers(), []
     shared, names = here.networks.shared(state), {network.name: network.external_name for network in state.shared}
     for promise in state.promises_of(here.node):
         service, container = state.promised(promise), promised_container(state, containers, promise)

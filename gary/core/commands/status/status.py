@@ -133,13 +133,13 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
     address = here.swim.address.rpartition(":")[0]
     present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
-    is_at_rest = deployment.slot_supervisor.kept.is_at_rest
+    is_at_rest = deployment.local_slots.kept.is_at_rest
     containers = [each for each in present if not is_one_off(each.labels.slot) and not is_at_rest(each)]
     report = status_json.report(
         state,
         view,
         containers,
-        deployment.slot_supervisor.restart_states,
+        deployment.local_slots.restart_states,
         declined,
         address,
         "; ".join(trouble),

@@ -127,7 +127,7 @@ def _reason_not_to_begin(here: CommandedNode, deployment: Deployment, move: Data
         return f"its node cannot write to disk: {failure}"
     if here.backups.is_saving(deployment.id):
         return "a backup of the application is running; try again when it has ended"
-    if reason := deployment.slot_supervisor.one_offs.reason_to_wait(move.slots):
+    if reason := deployment.local_slots.one_offs.reason_to_wait(move.slots):
         return f"{reason}; try again when it has ended"
     return reason_not_to_begin(deployment, move)
 

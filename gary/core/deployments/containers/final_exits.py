@@ -8,7 +8,7 @@ from __future__ import annotations
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
-from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import awaits_dependencies
 

@@ -18,8 +18,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.memory_needs import UNKNOWN_BYTES, measured_bytes, memory_need, overlap_bytes
 from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
-from gary.core.deployments.updates.choose_settings import is_job
-from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.choose_settings import is_job, wanted_fingerprint
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, MemorySample
 from gary.core.io.io_requests import SetOomVictims

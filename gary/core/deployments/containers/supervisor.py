@@ -81,8 +81,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import SlotHandovers
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
 from gary.core.deployments.scheduling.suitability import fault_fitness
-from gary.core.deployments.updates.choose_settings import is_job, restart_policy
-from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.choose_settings import is_job, restart_policy, wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
 from gary.core.deployments.volumes.data_check import missing_data
 from gary.core.deployments.volumes.data_moves import awaits_switch, paused_slots

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import Promise, State
+from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 from gary.spec.hooks import exclusive_hook
 
@@ -41,6 +42,11 @@ def starts_first(state: State, promise: Promise) -> bool:
         return False
     is_replaced = not state.is_current(promise) and not awaits_restart(state, promise)
     return is_replaced and not reason_to_stop_first(before, state.spec, service)
+
+
+def wanted_fingerprint(state: State, slot: Slot) -> str:
+    """Return the configuration hash that the current spec requires for the slot's container; empty if there is none."""
+    return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
 
 
 def awaits_restart(state: State, promise: Promise) -> bool:

@@ -12,9 +12,10 @@ from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.networks.attachments import lack_of_address, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replica_order import obstacle
-from gary.model.identity import DeploymentId, Slot, service_of
+from gary.model.identity import DeploymentId, Slot
 from gary.model.reasons import update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
@@ -135,11 +136,6 @@ class Replacements:
         if runtime is None or before.network_mode == "host" or (is_process and runtime != RuntimeName.PROCESS):
             return set()  # The old container may listen on any port, and only the process runtime knows its own ports.
         return set(self._node.engines.ports_in_use(runtime)) - {port.host_port for c in running for port in c.ports}
-
-
-def wanted_fingerprint(state: State, slot: Slot) -> str:
-    """Return the configuration hash that the current spec requires for the slot's container; empty if there is none."""
-    return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
 
 
 def is_unstarted_replacement(state: State, container: Container) -> bool:

@@ -37,13 +37,12 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
-from gary.core.deployments.updates.choose_settings import awaits_restart, starts_first
+from gary.core.deployments.updates.choose_settings import awaits_restart, starts_first, wanted_fingerprint
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replacements import (
     Replacements,
     UpdateDelay,
     is_unstarted_replacement,
-    wanted_fingerprint,
 )
 from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory

@@ -25,7 +25,7 @@ from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.volumes.data_mounts import data_group, data_mounts, share_data
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.move_records import DataMove, MoveResult, MoveStage

@@ -61,7 +61,7 @@ class ClaimCommand:
         run = self._run
         if run is None or self._node.deployments.get(run.deployment.id) is not run.deployment:
             return False
-        return run.deployment.slot_supervisor.one_offs.runs.get(run.container.slot) is run.container
+        return run.deployment.local_slots.one_offs.runs.get(run.container.slot) is run.container
 
     def repeat(self) -> None:
         """Run the command again soon, because another host may have claimed the address since this one began to."""
@@ -99,7 +99,7 @@ class ClaimCommand:
             log_driver=service.log_driver,
             stop_grace_period_s=STOP_GRACE_S,
         )
-        one_offs = deployment.slot_supervisor.one_offs
+        one_offs = deployment.local_slots.one_offs
         container = one_offs.begin(deployment.state, OneOffPlan(one_off), lambda _: self._on_progress())
         here.supply.look_soon(deployment.id)
         here.evaluate(deployment.id)

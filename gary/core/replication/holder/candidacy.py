@@ -123,7 +123,7 @@ class Candidacy:
         group = self._group
         if not may_overrule(group.voter, rival):
             return False
-        containers = group.deployment.slot_supervisor.containers()
+        containers = group.deployment.local_slots.containers()
         is_running = any(c.state is ContainerState.RUNNING for slot in group.slots for c in containers.get(slot, ()))
         if is_running and (self._was_confirmed or not group.has_booted) and rival.term > self._overruled.term:
             self._overruled = rival

@@ -223,7 +223,7 @@ class Home:
             raise CommandError(ErrorCode.CONFLICT, SHUTTING_DOWN, "see 'gary status'")
         if self.is_operating:
             raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
-        if reason := group.deployment.slot_supervisor.one_offs.reason_to_wait(group.data_slots):
+        if reason := group.deployment.local_slots.one_offs.reason_to_wait(group.data_slots):
             raise CommandError(ErrorCode.CONFLICT, reason, "try again when it has ended")
         group.store.forget_failure(TakeSnapshot)
         group.wake(group.now)
@@ -451,7 +451,7 @@ class Home:
             self.flush(LAST_WRITES_S)
 
     def _is_frozen(self) -> bool:
-        containers = self._group.deployment.slot_supervisor.containers()
+        containers = self._group.deployment.local_slots.containers()
         present = (each for slot in self._group.slots for each in containers.get(slot, ()))
         return {each.is_paused for each in present if each.state is ContainerState.RUNNING} == {True}
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.restart_backoff import STEADY_S
 from gary.core.deployments.documents.state import Promise, PromiseState
-from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.volumes.data_mounts import share_data
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover.protocol import Position
@@ -121,14 +121,14 @@ class Versions:
             return False
         if all(ended.get(slot) != self._version(promise) for ended in before_updates(group).values()):
             return True
-        restarts = group.deployment.slot_supervisor.restart_states.get(slot)
+        restarts = group.deployment.local_slots.restart_states.get(slot)
         if restarts is None or restarts.completed:
             return restarts is not None
         return bool(restarts.running) and group.is_due(restarts.well_since_s + STEADY_S)
 
     def _is_about_to_start(self, slot: Slot) -> bool:
         deployment = self._group.deployment
-        containers = deployment.slot_supervisor.containers().get(slot, ())
+        containers = deployment.local_slots.containers().get(slot, ())
         is_running = any(container.state is ContainerState.RUNNING for container in containers)
         return not is_running and self._group.engine_away_since() is None and deployment.sync.is_synced_with_all
 

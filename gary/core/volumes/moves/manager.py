@@ -143,7 +143,7 @@ class MoveManager:
         deployment = self._node.deployments.get(id)
         if deployment is None or deployment.state.is_removed:
             return False
-        state, supervisor = deployment.state, deployment.slot_supervisor
+        state, local_slots = deployment.state, deployment.local_slots
         if slot == ALL_SLOTS:
             own, stored = state.promises_of(self._node.node), data_on(state, self._node.node)
             is_unplaced = any(state.wants(each) and not state.active_promises.get(each) for each in stored)
@@ -152,8 +152,8 @@ class MoveManager:
         due = [promise for promise in promises if state.terminal_status_of(promise) is None]
         # A prune removes a container that is only created. A scheduled job has no other between its runs.
         is_job = any(is_scheduled(state, promise) for promise in due)
-        has_container = any(is_job or c.state is ContainerState.RUNNING for c in supervisor.containers().get(slot, ()))
-        return bool(due) and (not has_container or supervisor.is_operating((slot,)))
+        has_container = any(is_job or c.state is ContainerState.RUNNING for c in local_slots.containers().get(slot, ()))
+        return bool(due) and (not has_container or local_slots.is_operating((slot,)))
 
     def _cleanup_failed(self, reason: str) -> None:
         if not self._retry.is_scheduled:

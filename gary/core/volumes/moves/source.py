@@ -93,7 +93,7 @@ class Sender:
             failed(reason)
         elif is_final and (move.stage is not MoveStage.STOPPED or deployment.sync.failure):
             failed("the move is not ready for its final copy")
-        elif is_final and (is_running or deployment.slot_supervisor.is_operating(move.slots)):
+        elif is_final and (is_running or deployment.local_slots.is_operating(move.slots)):
             offered(None)
         else:
             request = OfferData(move.id, owner_of(here, deployment, move.slots), move.data, is_final, ticket_owner)

@@ -246,7 +246,7 @@ class Receiver:
             if (moved := moved_sources(state, move, slot)) or state.has_data(slot):
                 take_home(here, state, draft, slot, moved)
             if (before := state.promise(move.source, slot)) is not None and state.wants(slot):
-                deployment.slot_supervisor.admission.claim(draft, state, view, slot, once_healthy=before.once_healthy)
+                deployment.local_slots.admission.claim(draft, state, view, slot, once_healthy=before.once_healthy)
                 inherit_completion(state, move.source, here.node, slot, draft)
         self._reply(move, MoveResult.DONE, draft)
         here.advertising.publish_soon()
