@@ -17,7 +17,7 @@ PATHS_TO_STATE = {"replicator", "group", "_group", "local", "lease", "candidacy"
 """The names through which other packages reach replication's objects."""
 MUTATORS = {"add", "append", "clear", "discard", "extend", "insert", "pop", "popitem", "remove", "setdefault", "update"}
 
-STAGES = "failover/stages.py"
+STAGES = "replication/failover/stages.py"
 SAVED_BY = {
     "stage": STAGES,
     "start_from": STAGES,
@@ -94,7 +94,7 @@ def _violations(name, tree):
 
 
 def test_no_module_writes_state_that_another_one_owns():
-    assert {STAGES, "commands/leave.py", *SAVED_BY.values()} <= _modules().keys()
+    assert {STAGES, "commands/nodes/leave.py", *SAVED_BY.values()} <= _modules().keys()
     assert {name: found for name, tree in _modules().items() if (found := _violations(name, tree))} == {}
 
 
@@ -102,7 +102,7 @@ def test_every_stored_field_has_an_owner():
     assert SAVED_BY.keys() == {field.name for field in dataclasses.fields(SavedGroup)}
 
 
-@pytest.mark.parametrize("name", ["replication/home/handover.py", "commands/leave.py"])
+@pytest.mark.parametrize("name", ["replication/home/handover.py", "commands/nodes/leave.py"])
 @pytest.mark.parametrize(
     "code",
     [
