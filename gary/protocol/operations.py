@@ -281,7 +281,7 @@ PLACEMENT = Operation("placement", {_VIEW: "status.placement_facts:placement_fac
 HISTORY = Operation("history", {_VIEW: "deploy.history:generations"}, f"{_GET}/history")
 NETWORK = Operation(
     "network",
-    {_DEPLOY: "deploy.deployments:network"},
+    {_DEPLOY: "networks.shared_network:network"},
     f"{_GET}/network",
     traits=_ON_FULL_DISK | _ON_NETWORKS | _NO_EVENT,
 )
@@ -326,7 +326,7 @@ _NO_WAY_BACK = Field("no_way_back", flag, False)  # Only Gary 0.17 acts on it.
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _NO_WAY_BACK, _CREDENTIAL)
 DEPLOY = Operation(
     "deploy",
-    {_DEPLOY | _CLUSTER_DEPLOY: "deploy.deployments:deploy"},
+    {_DEPLOY | _CLUSTER_DEPLOY: "deploy.deploy:deploy"},
     "POST /v1/deployments",
     *_CHANGE,
     Field("take_over", flag, False),
@@ -335,10 +335,10 @@ DEPLOY = Operation(
     _NEW_DATA,
     traits=_MAY_BE_NEW,
 )
-REMOVE = Operation("remove", {_ADMIN: "deploy.deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
-SCALE = Operation("scale", {_DEPLOY: "deploy.deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
+REMOVE = Operation("remove", {_ADMIN: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
+SCALE = Operation("scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts))
 RESTART = Operation(
-    "restart", {_DEPLOY: "deploy.deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
+    "restart", {_DEPLOY: "deploy.restart:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
 )
 STOP = Operation("stop", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
 START = Operation(

@@ -54,7 +54,7 @@ gary.daemon.launch.load()
 import gossip.nng, gary.runtime.docker.runtime, gary.network.linux
 import gary.daemon.networks.network_repairs, gary.daemon.images.image_cleanup
 import gary.core.replication.group, gary.daemon.replication.live_host, gary.daemon.replication.fence
-import gary.core.commands.deploy.deployments, gary.core.commands.status.status
+import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
     "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 39.4, 677, ("cryptography", "gary.transfer.server")),

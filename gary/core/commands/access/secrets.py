@@ -39,15 +39,13 @@ async def secret(here: CommandedNode, command: Command, deployment: Deployment) 
     return {"origin": str(replace(effective, instance=tokens[0]))}
 
 
-async def with_external_secrets(here: CommandedNode, command: Command, spec: Spec) -> Command:
-    """Return the command once its ``spec`` has the values of its external secrets. Raises ``CommandError``.
+async def with_external_secrets(here: CommandedNode, command: Command, spec: Spec) -> Spec:
+    """Return ``spec`` with the values of its external secrets. Raises ``CommandError``.
 
     A dry run fetches no secrets and uses only those that are already on this node.
     """
-    if spec.value is not None:
-        return replace(command, arguments={**command.arguments, "replace": True})
     if not (files := external_files(spec)):
-        return command
+        return spec
     for file in files:
         if origin_of(file) is None:
             message = f"invalid spec: missing the origin of the external {file.kind} {file.external!r}"
@@ -66,7 +64,7 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
         message = f"with its external secrets and configs added, the spec {error.reason}"
         hint = "define large secrets and configs with 'file:' in the Compose file; those are uploaded separately"
         raise CommandError(ErrorCode.BAD_REQUEST, message, hint) from error
-    return replace(command, arguments={**command.arguments, "spec": specs.to_json(spec)})
+    return spec
 
 
 def _check_operators(here: CommandedNode, spec: Spec, application: Deployment) -> None:

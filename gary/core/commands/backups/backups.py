@@ -29,8 +29,9 @@ from gary.core.commands.backup_choice import (
     reporting,
 )
 from gary.core.commands.command import Command, Json, deployment_name
-from gary.core.commands.deploy.deployments import deploy, parse_spec, permitted
+from gary.core.commands.deploy.deploy import deploy_spec
 from gary.core.commands.deploy.earlier_specs import check_name_available
+from gary.core.commands.deploy.given_spec import parse_spec, permitted
 from gary.core.commands.deploy.restored_specs import check_backup_secret, lost_slots
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.node_interface import CommandedNode
@@ -136,7 +137,7 @@ class Repositories:
                 raise TaskFailed("the backup was removed a moment ago")
         _check_restorable(here, name, to_deploy(here, name))
         try:
-            answer = await deploy(here, command, granted)
+            answer = await deploy_spec(here, command, spec, granted)
         except (CommandError, Cancelled):  # A restore that has begun continues after a timeout, or without its client.
             _record_choice(here, name, spec.restore, backups_of(name, snapshots))
             raise

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gary.core.commands.command import Command
-from gary.core.commands.deploy.deployments import parse_spec, permitted
 from gary.core.commands.deploy.earlier_specs import VERSION_SIZE_BYTES
+from gary.core.commands.deploy.given_spec import parse_spec, permitted
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled, check_not_on_hold

@@ -18,7 +18,7 @@ from gary.core.commands.command import Command, Json, save
 from gary.core.commands.containers.container_streams import describe_owner, forwarded_owner
 from gary.core.commands.containers.one_off_names import nodes_with
 from gary.core.commands.containers.one_off_requests import OneOffRequest, read_request, with_overrides
-from gary.core.commands.deploy.deployments import parse_spec
+from gary.core.commands.deploy.given_spec import parse_spec
 from gary.core.commands.deploy.new_data import check_may_create_data
 from gary.core.commands.images.resolve import resolve
 from gary.core.commands.node_interface import CommandedNode
@@ -33,6 +33,7 @@ from gary.core.images.io_requests import OfferContainer
 from gary.core.tasks import Future, TaskFailed, TimedOut
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.spec import to_json
 from gary.transfer.base import StreamKind, Ticket
 
 RUNS_MAX = 32
@@ -88,7 +89,8 @@ class OneOffs:
         """Create the container on this node, and report its status until it is gone or the client leaves."""
         command.responder.item({})
         if command["spec"] is not None:
-            command = await with_external_secrets(here, command, parse_spec(command, deployment))
+            spec = await with_external_secrets(here, command, parse_spec(command, deployment))
+            command = replace(command, arguments={**command.arguments, "spec": to_json(spec)})
         request = await read_request(here, command, deployment)
         _check_no_obstacle(here, deployment, request)
         if request.place.homeless:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy import restored_specs
-from gary.core.commands.deploy.deployments import change
+from gary.core.commands.deploy.generations import change
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replies import status_json

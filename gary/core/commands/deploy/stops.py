@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.deploy.deployments import change
+from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.kept_containers import check_containers_are_kept
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -43,4 +43,4 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
         raise CommandError(
             ErrorCode.CONFLICT, message, f"nothing was changed; {verb} these services together"
         ) from error
-    return await change(here, deployment, spec, command, {})
+    return await change(here, deployment, spec, command)

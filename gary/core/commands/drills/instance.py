@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from gary.core.commands.command import Command
-from gary.core.commands.deploy.deployments import DURABLE_WAIT_S, first_document, store_new
+from gary.core.commands.deploy.generations import DURABLE_WAIT_S, first_document, store_new
 from gary.core.commands.drill_guard import checked_isolation
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan

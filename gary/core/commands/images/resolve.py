@@ -15,8 +15,8 @@ from dataclasses import asdict, replace
 
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in
 from gary.core.commands.command import Command, Json, failing_as
-from gary.core.commands.deploy.deployments import parse_spec
 from gary.core.commands.deploy.earlier_specs import check_name_available
+from gary.core.commands.deploy.given_spec import parse_spec
 from gary.core.commands.deploy.new_data import check_deploy_may_create_data, reason_to_doubt
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.images.compose_search import is_under_compose

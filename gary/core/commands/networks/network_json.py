@@ -8,14 +8,13 @@ from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import networks_of
-from gary.core.deployments.networks.dns_records import aliases_of, host_names_in, network_names
+from gary.core.deployments.networks.dns_records import host_names_in, network_names
 from gary.core.deployments.networks.network_services import NetworkService, attached_applications, services_in
 from gary.core.deployments.networks.network_shares import Shared
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.nodes.cluster import Cluster
 from gary.model.identity import NodeId
 from gary.spec import DEFAULT_NETWORK, Service
-from gary.spec.domains import domains_in
 
 
 def overview(state: State, shared: Shared) -> list[Json]:
@@ -65,31 +64,6 @@ def _owners(state: State, services: Iterable[NetworkService]) -> Mapping[str, st
     at = ((addresses.get((endpoint.node, endpoint.slot), ""), endpoint) for endpoint in state.guests)
     containers = {address: applications.get(endpoint.application_id, "") for address, endpoint in at}
     return containers | {service.virtual: service.application for service in services}
-
-
-def shared_services(state: State, view: ClusterView) -> list[Json]:
-    """Return the services attached to a shared network, each with its application and its DNS aliases."""
-    if DEFAULT_NETWORK not in state.allocation.ranges:
-        return []
-    return [
-        {
-            "application": connected.application,
-            "service": connected.service.name,
-            "aliases": aliases_of(connected.service, DEFAULT_NETWORK),
-        }
-        for connected in services_in(state, view, DEFAULT_NETWORK).values()
-        if connected.replicas
-    ]
-
-
-def shared_domains(state: State) -> dict[str, list[str]]:
-    """Return the applications of each domain in a shared network. Hosts record them only once it has a proxy."""
-    found: dict[str, set[str]] = {}
-    applications = attached_applications(state)
-    for guest in state.guests:
-        for domain in domains_in(guest.routing.labels + guest.routing.service_labels) if guest.routing else ():
-            found.setdefault(domain, set()).add(applications.get(guest.application_id, ""))
-    return {domain: sorted(names - {""}) for domain, names in sorted(found.items())}
 
 
 def nodes_with_networked_containers(state: State, view: ClusterView) -> set[NodeId]:

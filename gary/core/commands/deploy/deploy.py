@@ -1,0 +1,103 @@
+"""Handles ``deploy``: checks a spec against the cluster, plans its data, and stores it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.core.commands.access.secrets import with_external_secrets
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy import restored_specs
+from gary.core.commands.deploy.earlier_specs import with_carried_over
+from gary.core.commands.deploy.generations import create, update
+from gary.core.commands.deploy.given_spec import check_values_included, parse_spec
+from gary.core.commands.deploy.global_limit import check_global_limit
+from gary.core.commands.deploy.host_check import host_warnings
+from gary.core.commands.deploy.letter_case import check_letter_case
+from gary.core.commands.deploy.mount_planning import plan_data
+from gary.core.commands.deploy.new_data import check_deploy_may_create_data
+from gary.core.commands.deployment_lookup import held, still_to_deploy
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import check_not_on_hold
+from gary.core.commands.volumes.mounts.initial_contents import MountPlan
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.spec import Spec
+from gary.spec.hostnames import stated_hostnames, without_hostnames
+
+
+async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+    """Create or update a deployment. An operator can only update the one for which its key is ``granted``."""
+    return await deploy_spec(here, command, parse_spec(command, granted), granted)
+
+
+async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted: Deployment | None) -> Json:
+    """Deploy the parsed ``spec`` of a deploy or a restore."""
+    if spec.value is not None:  # A secret has no services that could tell it from another deployment.
+        command = replace(command, arguments={**command.arguments, "replace": True})
+    spec = await with_external_secrets(here, command, spec)
+    id, is_restore = here.enrolment.id_of(spec.name), command.operation is ops.RESTORE
+    hostnames, spec = stated_hostnames(spec), without_hostnames(spec)
+    if (drill := _drill_to_deploy(here, spec.name, granted)) is not None:
+        from gary.core.commands.deploy.to_drill import deploy_to_drill
+
+        return await deploy_to_drill(here, command, drill, spec, hostnames)
+    _check_network_keys_included(spec, command)
+    check_values_included(spec)
+    # A restore is not refused. While the original still has the address, the restored application waits for it.
+    if not is_restore and any(each.floating_addresses for each in spec.services):
+        from gary.core.commands.deploy.address_check import check_addresses
+
+        still_to_deploy(here, spec.name, granted)  # Only a member knows which addresses the application already has.
+        await check_addresses(here, id, spec)
+    deployment = still_to_deploy(here, spec.name, granted)
+    restored_specs.check_backup_secret(spec, command)
+    rooms = [room for node in here.cluster.alive if (room := here.cluster.room(node))]
+    size_warnings = check_global_limit(None if deployment is None else deployment.state.spec, spec, rooms)
+    take_over = None
+    if is_restore:  # Its mounts were planned when it was first deployed.
+        check_not_on_hold(here, f"restore {spec.name}")
+        seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
+        spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
+    else:
+        check_letter_case(spec, rooms)
+        await check_deploy_may_create_data(here, command, spec)
+        spec, seeding, take_over = await plan_data(here, spec, granted, command)
+
+    async def store(command: Command) -> tuple[Spec, Json]:
+        deployment = still_to_deploy(here, spec.name, granted)
+        if deployment is not None and deployment.state.drill:
+            raise CommandError(ErrorCode.NAME_TAKEN, f"the name {spec.name!r} was just taken by a drill")
+        whole = with_carried_over(here, State() if deployment is None else deployment.state, spec)
+        if deployment is None:
+            return whole, await create(here, id, whole, command, seeding, take_over, hostnames)
+        return whole, await update(here, deployment, whole, command, seeding, hostnames)
+
+    if (seeding.exports or seeding.ends_groups) and not command.has_flag("dry_run"):
+        from gary.core.commands.deploy.data_choice.search import export_chosen
+
+        await store(replace(command, arguments={**command.arguments, "dry_run": True}))  # A refusal changes nothing.
+        await export_chosen(here, spec.name, seeding)
+    spec, answer = await store(command)
+    answer["warnings"] += size_warnings
+    if command.has_flag("take_over"):
+        answer = {**answer, "take_over": take_over and take_over.to_json()}
+    if answer["created"] and spec.backup is not None and not is_restore:
+        from gary.core.commands.deploy.backup_check import backup_warnings
+
+        answer["warnings"] += await backup_warnings(here, spec.name, spec.backup)
+    return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
+
+
+def _drill_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:
+    found = held(here, here.enrolment.id_of(name))
+    return still_to_deploy(here, name, granted) if found is not None and found.state.drill else None
+
+
+def _check_network_keys_included(spec: Spec, command: Command) -> None:
+    for network in spec.networks:
+        if network.external_name and not network.key and not command.has_flag("dry_run"):
+            message = f"invalid spec: missing the key of the shared network {network.external_name!r}"
+            hint = f"use 'gary deploy', or get the key from /v1/deployments/{network.external_name}/network"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, hint)

@@ -1,0 +1,205 @@
+"""Stores a spec as a deployment's first or next generation. Other nodes get it only after it is on disk."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from gary.core.access.trust.credentials import Credential
+from gary.core.commands.access.grants import parse_credential
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy import restored_specs
+from gary.core.commands.deploy.disk_estimate import disk_notes
+from gary.core.commands.deploy.given_spec import permitted
+from gary.core.commands.deploy.plan import plan_change
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.replies import status_json
+from gary.core.commands.volumes.mounts.initial_contents import MountPlan
+from gary.core.deployments.containers.hostnames import set_hostnames
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.generation_clocks import clock_for
+from gary.core.deployments.generations.history import add_generation
+from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.scheduling.assignment import resilience
+from gary.core.deployments.volumes.chosen_locations import record_locations
+from gary.core.deployments.volumes.home_records import assign_found
+from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
+from gary.core.tasks import TimedOut
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, Generation, Slot, next_clock
+from gary.protocol import operations as ops
+from gary.spec import Spec
+from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.commands.deploy.take_over_plan import TakeOverPlan
+
+DURABLE_WAIT_S = 20.0
+INSTANCE_SIZE_BYTES = 16
+"""Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
+
+
+async def create(
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    command: Command,
+    seeding: MountPlan,
+    take_over: TakeOverPlan | None,
+    hostnames: Mapping[Slot, str],
+) -> Json:
+    """Create a new deployment, with this node as its first member."""
+    spec = await permitted(here, command, None, spec)
+    planned = plan_change(here, command, id, None, spec, seeding, {})
+    if command.has_flag("dry_run"):
+        return {**planned, "notes": planned["notes"] + await disk_notes(here, None, spec)}
+    # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
+    operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
+    document = first_document(here, id, spec, operator, seeding, take_over, command, hostnames)
+    deployment, change = store_new(here, id, document)
+    return await _when_durable(here, deployment, change, planned, command)
+
+
+def first_document(
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    operator: Credential | None,
+    seeding: MountPlan,
+    take_over: TakeOverPlan | None,
+    command: Command,
+    hostnames: Mapping[Slot, str],
+) -> Document:
+    """Create the document of a new deployment, with its first spec and this node as the only member.
+
+    ``operator``, if given, is granted access to the deployment.
+    """
+    document = here.blank_document()
+    draft = document.draft()
+    for instance in here.tombstones.instances(id):
+        draft.remove(instance, is_second_hand=True)
+    earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
+    generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
+    add_generation(draft, State(), here.cluster.view(State()), generation, spec, _cause(here, command))
+    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
+    record_locations(draft, seeding.locations, generation.clock)
+    hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
+    set_hostnames(State(), here.node, hostnames, draft)
+    if take_over is not None:
+        take_over.record(generation, spec, draft)
+    if operator is not None:
+        draft.grant(generation.instance, operator.key, operator.watchword)
+    draft.stay(here.node)
+    document.commit(draft)
+    return document
+
+
+def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tuple[Deployment, bytes]:
+    """Begin to save a ``first_document``. Return its deployment and its change. Raises ``CommandError``."""
+    check_not_expelled(here)
+    if here.advertising.is_leaving:
+        raise CommandError(
+            ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
+        )
+    change = document.replica.heads()[0]
+    deployment = here.adopt(id, document)
+    deployment.sync.save(here.clock.now)
+    here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=deployment.name)
+    return deployment, change
+
+
+async def change(
+    here: CommandedNode, deployment: Deployment, spec: Spec, command: Command, rollback: Json | None = None
+) -> Json:
+    """Save a ``spec`` that was derived from the deployment's own. ``rollback`` is added to the reply."""
+    return await update(here, deployment, spec, command, MountPlan(), {}, rollback)
+
+
+async def update(
+    here: CommandedNode,
+    deployment: Deployment,
+    spec: Spec,
+    command: Command,
+    seeding: MountPlan,
+    hostnames: Mapping[Slot, str],
+    rollback: Json | None = None,
+) -> Json:
+    """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
+    spec = await permitted(here, command, deployment, spec)
+    state, now = deployment.state, here.clock.now
+    assert state.spec is not None
+    assert state.effective is not None
+    # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
+    spec = without_used_directories(state, spec)
+    is_new = _differs(state.spec, spec) or state.is_failing
+    planned = plan_change(here, command, deployment.id, state, spec, seeding, rollback or {})
+    planned["generation"] = number = state.number(state.effective) + is_new
+    if command.has_flag("dry_run"):
+        return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
+    # A repeated command finds its own earlier change in memory, even if the disk has refused it.
+    may_be_unsaved = state.effective.author == here.node and deployment.sync.unwritten
+    if not (is_new or may_be_unsaved):
+        return planned
+    if not is_new:
+        return await _when_durable(here, deployment, deployment.document.replica.heads()[0], planned, command)
+    check_not_expelled(here)
+    clock = clock_for(command.operation.name, state, here.clock.wall_s())
+    generation = Generation(state.effective.instance, clock, here.node)
+    draft = deployment.document.draft()
+    named = command.arguments.get("services") or state.services
+    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named)
+    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
+    record_locations(draft, seeding.locations, generation.clock)
+    set_hostnames(state, here.node, hostnames, draft)
+    if command.operation is ops.RESTORE:
+        restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
+    change = deployment.write(draft, now)
+    here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
+    return await _when_durable(here, deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command)
+
+
+def _differs(old: Spec, new: Spec) -> bool:
+    """Whether ``new`` differs enough from ``old`` to need a new generation of the deployment.
+
+    In ``new_directories``, a removed entry does not count as a change, but a new permission to create a directory does.
+    Dropping a finished restore does not count either.
+    """
+    allowed = {directory for directory in new.new_directories if directory.may_create}
+    kept = replace(new, new_directories=old.new_directories, restore=new.restore or old.restore)
+    return kept != old or not allowed.issubset(old.new_directories)
+
+
+def _cause(here: CommandedNode, command: Command) -> Cause:
+    key = command.operator
+    if not key and command.arguments.get("operator"):
+        with contextlib.suppress(CommandError):  # An update does not need the credential, so it may be invalid.
+            key = parse_credential(command).key
+    host = here.cluster.display_name(command.asker or here.node)
+    return Cause(command.operation.name, host, int(here.clock.wall_s()), key.hex())
+
+
+async def _when_durable(
+    here: CommandedNode, deployment: Deployment, change: bytes, answer: Json, command: Command
+) -> Json:
+    """Return ``answer`` once enough live members have saved ``change`` to disk. Raises ``CommandError``."""
+    command.responder.has_acted = True
+
+    def enough() -> int:
+        return max(1, resilience(deployment.state, deployment.view()))
+
+    # The wait makes this node send the change again, so it continues without the client.
+    durable = here.tasks.shield(here.tasks.timeout(deployment.sync.durable(change, enough), DURABLE_WAIT_S))
+    deployment.evaluate(here.clock.now)
+    with contextlib.suppress(TimedOut):
+        return {**answer, "durable_on": sorted(map(here.cluster.display_name, await durable))}
+    message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
+    hint = f"'{shell_command('gary status {}', deployment.name)}' shows what is missing"
+    if deployment.sync.failure:
+        message = f"this node cannot write to its disk: {deployment.sync.failure}"
+        hint = "free up disk space; the agent retries automatically"
+    raise TimedOut("\n".join([message, *answer["warnings"]]), hint)

@@ -1,0 +1,35 @@
+"""Handles ``gary scale``."""
+
+from __future__ import annotations
+
+from gary import spec as specs
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy.generations import change
+from gary.core.commands.deploy.mount_planning import _grouped
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.volumes.data_places import stored_data
+from gary.model.errors import CommandError, ErrorCode
+from gary.spec import SpecError
+from gary.spec.replica_data import divided_data_faults
+from gary.spec.replication_faults import with_groups
+from gary.spec.stops import started
+
+
+async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """As in a deploy, a service that gets several replicas leaves its group."""
+    state = deployment.state
+    assert state.spec is not None
+    ungrouped = {name: "" for name, service in state.services.items() if service.group}
+    try:
+        spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
+    except SpecError as error:
+        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
+    for fault in divided_data_faults(spec, started(state.spec, state.services), stored_data(state)):
+        raise CommandError(
+            ErrorCode.REFUSED, f"cannot scale {state.name}: {fault.reason}", f"{fault.hint}; then deploy"
+        )
+    if ungrouped:
+        spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
+    return await change(here, deployment, spec, command)
