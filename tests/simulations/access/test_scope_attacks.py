@@ -16,7 +16,8 @@ import msgpack
 import pytest
 
 from gary.core.access.trust.envelope import AnswerSealer, BadEnvelope, open_command
-from gary.core.client.operator import AskAgent, Operator
+from gary.core.client.local_agent import AskAgent
+from gary.core.client.operator import Operator
 from gary.core.commands.access.signed_commands import SignedCommands
 from gary.core.deployments.documents.document import Document
 from gary.core.host.resources import AvailableResources, Requirement

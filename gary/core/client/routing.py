@@ -1,0 +1,120 @@
+"""Gets a command to a node that can run it: the local agent, or one to which that agent redirects.
+
+The local agent is told the name of a deployment only if it stores the deployment, or is to create it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, TypeVar
+
+from gary.core.client.local_agent import LocalAgent
+from gary.core.client.missing_access import MissingAccess
+from gary.core.client.signing import Signer
+from gary.core.messaging.stream_batches import BATCHES, unpacked
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.protocol.operations import CLUSTER_KEYS, Operation, Trait
+
+REMOVAL_WAIT_S = 60.0
+REMOVAL_POLL_S = 0.5
+
+T = TypeVar("T")
+
+
+class Router:
+    """Its methods yield the response items, and raise ``CommandError``. Without ``sleep``, it waits for no removal."""
+
+    def __init__(self, agent: LocalAgent, signer: Signer, sleep: Callable[[float], object] | None) -> None:
+        self.agent = agent
+        self._signer = signer
+        self._sleep = sleep
+
+    def to_cluster(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        """Run a cluster-wide command on the local agent, or, if it redirects, as a signed command."""
+        try:
+            yield from self.agent.stream(operation, arguments)
+            return
+        except CommandError as error:
+            if error.code is not ErrorCode.ELSEWHERE or not operation.handler_for(CLUSTER_KEYS):
+                raise
+            if Trait.WITHOUT_DEPLOYMENT in operation.traits and error.details.get("deployment"):
+                raise  # The command is for an application that other nodes store.
+            found = error.details
+        yield from self._signer.send_to_any(found, operation, "", "", arguments)
+
+    def to_deployment(
+        self, name: str, operation: Operation, arguments: Mapping[str, Any]
+    ) -> Iterator[Mapping[str, Any]]:
+        """Run a command for the deployment ``name`` on the local agent, or, if it redirects, on a member node."""
+        app = self.agent.pseudonym(name)
+        try:
+            yield from self.agent.stream(operation, {**arguments, "app": app})
+            return
+        except CommandError as error:
+            if error.code is not ErrorCode.ELSEWHERE:
+                raise
+            found = error.details
+        rest = {key: value for key, value in arguments.items() if key != "app"}
+        if operation is ops.LOGS:
+            yield from unpacked(self._signer.send_to_any(found, operation, app, name, {**rest, BATCHES: True}))
+        else:
+            yield from self._signer.send_to_any(found, operation, app, name, rest)
+
+    def to_deployer(
+        self, found: Mapping[str, Any], name: str, operation: Operation, arguments: Mapping[str, Any]
+    ) -> Iterator[Mapping[str, Any]]:
+        """Run a deploy step on the local agent if it is a member or the deployment is new, otherwise on a member.
+
+        In the second case, the local agent sees neither the spec nor any registry credentials.
+        """
+        if found.get("here") is True or not found.get("holders"):
+            yield from self.to_cluster(operation, {**arguments, "operator": self._signer.credential(name)})
+            return
+        try:
+            yield from self._signer.send_to_any(found, operation, self.agent.pseudonym(name), name, arguments)
+        except CommandError as error:
+            if error.code is not ErrorCode.NOT_FOUND:
+                raise
+            message = f"cannot deploy {name!r}: it is still being removed from other nodes"
+            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True}) from error
+
+    def to_backups(self, name: str, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        """Run a command on a member, or on the local agent if the application does not exist."""
+        found = self.agent.holders(name)
+        if found.get("here") is True or not found.get("holders"):
+            try:
+                yield from self.to_cluster(
+                    operation, {**arguments, "app": name, "operator": self._signer.credential(name)}
+                )
+                return
+            except CommandError as error:
+                if error.code is not ErrorCode.ELSEWHERE:
+                    raise
+                found = error.details
+        yield from self._signer.send_to_any(found, operation, self.agent.pseudonym(name), name, arguments)
+
+    def deploy_as_is(self, name: str, arguments: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        """Send a deploy whose spec is complete."""
+        return self.after_removal(lambda: list(self.to_deployer(self.agent.holders(name), name, ops.DEPLOY, arguments)))
+
+    def after_removal(self, deploy: Callable[[], T]) -> T:
+        """Repeat ``deploy`` while it is refused because nodes still have the removed application."""
+        for _ in range(round(REMOVAL_WAIT_S / REMOVAL_POLL_S)):
+            try:
+                return deploy()
+            except CommandError as error:
+                if self._sleep is None or error.details.get("removed") is not True:
+                    raise
+                self._sleep(REMOVAL_POLL_S)
+        return deploy()
+
+    def missing_access(self, name: str, operation: Operation) -> MissingAccess | None:
+        """Return the error of an ``operation`` that changes nothing, if it fails only for lack of a grant."""
+        app = self.agent.pseudonym(name)
+        try:
+            if (found := self.agent.holders(name)).get("holders"):
+                list(self._signer.send_to_any(found, operation, app, name, {}))
+        except CommandError as error:
+            return error if isinstance(error, MissingAccess) else None
+        return None
