@@ -15,7 +15,8 @@ from gary.protocol import operations as ops
 
 CHOICE = "gary.choice"
 """The key of the command's ``AgentChoice`` in ``Context.meta``."""
-_CLIENT = "gary.client"
+CLIENT = "gary.client"
+"""The key of its ``Client``, if it has one."""
 
 MoveData = Annotated[
     bool, typer.Option("--move-data", help="Also move the stateful replicas, with their data, as 'gary move' does.")
@@ -42,10 +43,10 @@ def client(context: typer.Context) -> Client:
 
     All calls return the same client, so a command logs in to another host only once.
     """
-    if _CLIENT not in context.meta:
-        opened = context.meta[_CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
+    if CLIENT not in context.meta:
+        opened = context.meta[CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
         context.with_resource(renaming_slots(SlotLabels(lambda: opened.call(ops.NODES)).rename))
-    agent: Client = context.meta[_CLIENT]
+    agent: Client = context.meta[CLIENT]
     return agent
 
 

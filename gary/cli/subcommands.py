@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import typer
 
+from gary.cli.connection.client import MISREADINGS
 from gary.cli.exit_codes import reports_errors
+from gary.cli.options import CLIENT
 
 
 class Subcommand(NamedTuple):
@@ -50,9 +53,26 @@ def subcommand(*examples: str, name: str = "", **settings: Any) -> Callable[[Cal
     """
 
     def declare(run: Callable[..., None]) -> Subcommand:
-        return Subcommand(name or run.__name__.replace("_", "-"), reports_errors(run), examples, settings)
+        return Subcommand(
+            name or run.__name__.replace("_", "-"), reports_errors(_blaming_responses(run)), examples, settings
+        )
 
     return declare
+
+
+def _blaming_responses(run: Callable[..., None]) -> Callable[..., None]:
+    """If the command fails because of a malformed response, report that response instead of a traceback."""
+
+    @functools.wraps(run)
+    def blaming(**arguments: Any) -> None:
+        try:
+            run(**arguments)
+        except MISREADINGS:
+            if "context" in arguments and (agent := arguments["context"].meta.get(CLIENT)):
+                agent.check_responses()
+            raise
+
+    return blaming
 
 
 def _epilog(examples: Sequence[str]) -> str:

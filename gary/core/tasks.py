@@ -169,7 +169,7 @@ class Tasks:
         clock: Clock,
         questions: IoRequests,
         requests: Requests,
-        run_here: Callable[[Operation, Item], Awaitable[Item]],
+        run_here: Callable[[Operation, Item], Awaitable[Any]],
     ) -> None:
         self.running: set[Task[Any]] = set()
         self._node = node
@@ -193,35 +193,37 @@ class Tasks:
         self._questions.ask(request, future.set, future.fail)
         return future
 
-    def call(self, node: NodeId, operation: Operation, arguments: Item, timeout_s: float) -> Future[Item]:
+    def call(self, node: NodeId, operation: Operation[T], arguments: Item, timeout_s: float) -> Future[T]:
         """Request an operation that has one response item. Fails with ``CommandError``.
 
-        ``node`` may be this node, for which there is no timeout.
+        ``node`` may be this node, for which there is no timeout. A peer's reply is not checked against its type: see
+        ``gary.protocol.reading`` before you use its fields.
         """
         if node == self._node:
             return self.start(self._run_here(operation, arguments))
-        future = self.stream(node, operation, arguments, timeout_s, lambda item: future.set(item))
+        future: Future[T] = self.stream(node, operation, arguments, timeout_s, lambda item: future.set(item))
         return future
 
     def stream(
         self,
         node: NodeId,
-        operation: Operation,
+        operation: Operation[T, K],
         arguments: Item,
         timeout_s: float,
-        each: Callable[[Item], object],
+        each: Callable[[K], object],
         room: Callable[[], int] | None = None,
-    ) -> Future[Item]:
+    ) -> Future[T]:
         """Request a response from another node, pass its items to ``each``, and return the last one instead.
 
         ``timeout_s`` applies to the first item. For ``room``, see ``Requests.ask``. Fails with ``CommandError``.
         """
 
         def heard(item: Mapping[str, Any], last: bool) -> None:
-            (future.set if last else each)(dict(item))
+            take: Callable[[Any], object] = future.set if last else each
+            take(dict(item))
 
         requests, name, now = self._requests, operation.name, self._clock.now
-        future = Future[Item](lambda: requests.cancel(id))
+        future = Future[T](lambda: requests.cancel(id))
         try:
             id = requests.ask(
                 node, name, arguments, now, timeout_s=timeout_s, heard=heard, failed=future.fail, room=room

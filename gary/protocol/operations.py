@@ -1,4 +1,4 @@
-"""The table of operations: each one's name, who may call it, its handler, its HTTP route and its arguments.
+"""The table of operations: each one's name, who may call it, its handler, its HTTP route, its arguments and its reply.
 
 The HTTP server, the CLI and the agent's dispatcher read this table. So it imports nothing that would slow their start.
 Names, routes and arguments are part of released protocols: add to them, but never change them.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Flag, auto
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from gary.model.roles import Role
 from gary.protocol.arguments import (
@@ -24,6 +25,31 @@ from gary.protocol.arguments import (
     text,
     timestamp,
 )
+
+if TYPE_CHECKING:
+    import typing_extensions  # Python 3.11 has no defaults for type variables.
+
+    from gary.protocol.replies import (
+        access,
+        backups,
+        common,
+        containers,
+        deploy,
+        diagnostics,
+        drills,
+        images,
+        networks,
+        nodes,
+        notifications,
+        replication,
+        routing,
+        volumes,
+    )
+
+    Reply = typing_extensions.TypeVar("Reply", covariant=True, default=Any)
+    Item = typing_extensions.TypeVar("Item", covariant=True, default=Any)
+else:
+    Reply, Item = TypeVar("Reply"), TypeVar("Item")
 
 LEAVE_TIMEOUT_S = 120.0
 DRAIN_TIMEOUT_S = 120.0
@@ -92,8 +118,8 @@ APP = Field("app", text(255))
 OPERATIONS: dict[str, Operation] = {}
 
 
-class Operation:
-    """One row of the table.
+class Operation(Generic[Reply, Item]):
+    """One row of the table. Its handlers return a ``Reply``. Those of a stream send ``Item``s before that.
 
     ``handlers``: for each kind of caller, ``MODULE:FUNCTION`` in ``gary.core.commands``. A handler that shares state
     between commands is ``MODULE:CLASS.METHOD``. ``route``: the HTTP method and path, for the socket. A field is in the
@@ -149,32 +175,48 @@ _FOLLOW, _BRIEF, _SIZES = Field("follow", flag, False), Field("brief", flag, Fal
 
 # The cluster and its nodes
 
-VERSION = Operation(
+VERSION: Operation[nodes.VersionReply] = Operation(
     "version",
     {_SOCKET | _NODE: "nodes.nodes:version", _NO_KEY: "nodes.nodes:key_socket_version"},
     "GET /v1/version",
     traits=_ON_FULL_DISK,
 )
-NODES = Operation("nodes", {_SOCKET | _NO_KEY: "nodes.nodes:nodes"}, "GET /v1/nodes")
-UPGRADE = Operation("upgrade", {_SOCKET: "nodes.upgrade:upgrade"}, "GET /v1/upgrade")
-FINISH = Operation("finish", {_SOCKET: "nodes.upgrade:finish"}, "POST /v1/upgrade")
-DOCTOR = Operation("doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK)
-CLOCK = Operation("clock", {_NODE: "doctor.requests:clock"})
-DIAL_BACK = Operation("dial_back", {_NODE: "doctor.requests:Dials.dial_back"}, traits=_UNINTERRUPTIBLE)
+NODES: Operation[nodes.NodesReply] = Operation("nodes", {_SOCKET | _NO_KEY: "nodes.nodes:nodes"}, "GET /v1/nodes")
+UPGRADE: Operation[nodes.UpgradeReply] = Operation("upgrade", {_SOCKET: "nodes.upgrade:upgrade"}, "GET /v1/upgrade")
+FINISH: Operation[nodes.FinishReply] = Operation("finish", {_SOCKET: "nodes.upgrade:finish"}, "POST /v1/upgrade")
+DOCTOR: Operation[diagnostics.DoctorReply] = Operation(
+    "doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK
+)
+CLOCK: Operation[diagnostics.ClockReply] = Operation("clock", {_NODE: "doctor.requests:clock"})
+DIAL_BACK: Operation[diagnostics.DialBackReply] = Operation(
+    "dial_back", {_NODE: "doctor.requests:Dials.dial_back"}, traits=_UNINTERRUPTIBLE
+)
 
 _JOIN = (Field("peer", address, None), Field("token", text(8192), None), Field("work_alone", flag, False))
-JOIN = Operation("join", {_SOCKET: "nodes.join:join"}, "POST /v1/join", *_JOIN, traits=_OWN_NODE | _UNINTERRUPTIBLE)
+JOIN: Operation[nodes.JoinReply] = Operation(
+    "join", {_SOCKET: "nodes.join:join"}, "POST /v1/join", *_JOIN, traits=_OWN_NODE | _UNINTERRUPTIBLE
+)
 _LEAVE = (Field("timeout_s", seconds(), LEAVE_TIMEOUT_S), Field("abandon_data", flag, False))
-LEAVE = Operation("leave", {_SOCKET: "nodes.leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE)
+LEAVE: Operation[nodes.LeaveReply, nodes.LeaveItem] = Operation(
+    "leave", {_SOCKET: "nodes.leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE
+)
 _DRAIN = (Field("node", text(255), None), Field("timeout_s", seconds(), DRAIN_TIMEOUT_S))
-DRAIN = Operation("drain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE)
-UNDRAIN = Operation("undrain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE)
+DRAIN: Operation[nodes.DrainReply, nodes.DrainItem] = Operation(
+    "drain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE
+)
+UNDRAIN: Operation[nodes.UndrainReply] = Operation(
+    "undrain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE
+)
 _DRAINED = (Field("drained", flag, None), Field("explain", flag, False))
-DRAIN_NODE = Operation("drain_node", {_NODE: "nodes.drain:Draining.serve"}, "", *_DRAINED, traits=_UNINTERRUPTIBLE)
-STAYING = Operation("staying", {DEPLOYMENT_KEYS: "nodes.drain:staying"})
+DRAIN_NODE: Operation[nodes.DrainNodeReply] = Operation(
+    "drain_node", {_NODE: "nodes.drain:Draining.serve"}, "", *_DRAINED, traits=_UNINTERRUPTIBLE
+)
+STAYING: Operation[nodes.StayingReply] = Operation("staying", {DEPLOYMENT_KEYS: "nodes.drain:staying"})
 
-VOLUMES = Operation("volumes", {_SOCKET: "volumes.volumes:volumes"}, "GET /v1/volumes", _SIZES, traits=_ON_FULL_DISK)
-REMOVE_VOLUME = Operation(
+VOLUMES: Operation[volumes.VolumesReply] = Operation(
+    "volumes", {_SOCKET: "volumes.volumes:volumes"}, "GET /v1/volumes", _SIZES, traits=_ON_FULL_DISK
+)
+REMOVE_VOLUME: Operation[volumes.RemoveVolumeReply] = Operation(
     "remove_volume",
     {_SOCKET: "volumes.volumes:remove"},
     "DELETE /v1/volumes/{volume}",
@@ -184,33 +226,49 @@ REMOVE_VOLUME = Operation(
 
 # Trust and access
 
-TRUST = Operation("trust", {_CLUSTER_VIEW: "access.trust:trust"}, "GET /v1/trust", traits=_ON_FULL_DISK)
+TRUST: Operation[access.TrustReply] = Operation(
+    "trust", {_CLUSTER_VIEW: "access.trust:trust"}, "GET /v1/trust", traits=_ON_FULL_DISK
+)
 _INVITE = (Field("uses", count, 1), Field("expires_s", count, 3600), Field("vouch", flag, True))
-INVITE = Operation(
+INVITE: Operation[access.InviteReply] = Operation(
     "invite", {_SOCKET: "access.trust:invite"}, "POST /v1/invitations", *_INVITE, traits=_UNINTERRUPTIBLE
 )
-INVITATIONS = Operation(
+INVITATIONS: Operation[access.InvitationsReply] = Operation(
     "invitations", {_SOCKET: "access.trust:invitations"}, "GET /v1/invitations", traits=_ON_FULL_DISK
 )
 _INVITATION = Field("invitation", text(64))
-REVOKE = Operation("revoke", {_SOCKET: "access.trust:revoke"}, "DELETE /v1/invitations/{invitation}", _INVITATION)
-PLAN_EXPULSION = Operation(
+REVOKE: Operation[access.RevokeReply] = Operation(
+    "revoke", {_SOCKET: "access.trust:revoke"}, "DELETE /v1/invitations/{invitation}", _INVITATION
+)
+PLAN_EXPULSION: Operation[access.PlanExpulsionReply] = Operation(
     "plan_expulsion", {_MANAGE: "access.trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME, traits=_NO_EVENT
 )
-EXPEL = Operation("expel", {_MANAGE: "access.trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
+EXPEL: Operation[access.ExpelReply] = Operation(
+    "expel", {_MANAGE: "access.trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME
+)
 _ROTATE = (Field("overlap_s", seconds(days_max=366), 7 * 86_400.0), Field("urgent", flag, False))
-ROTATE = Operation("rotate", {_MANAGE: "access.trust:rotate"}, "POST /v1/rotate", *_ROTATE, traits=_UNINTERRUPTIBLE)
-EXPORT_CA = Operation("export_ca", {_SOCKET: "access.ca:export_key"}, "POST /v1/ca/export", traits=_ON_FULL_DISK)
+ROTATE: Operation[access.RotateReply] = Operation(
+    "rotate", {_MANAGE: "access.trust:rotate"}, "POST /v1/rotate", *_ROTATE, traits=_UNINTERRUPTIBLE
+)
+EXPORT_CA: Operation[access.ExportCaReply] = Operation(
+    "export_ca", {_SOCKET: "access.ca:export_key"}, "POST /v1/ca/export", traits=_ON_FULL_DISK
+)
 _CA_KEY = (Field("cluster", text(64)), Field("key", text(8192)))
-IMPORT_CA = Operation(
+IMPORT_CA: Operation[access.ImportCaReply] = Operation(
     "import_ca", {_SOCKET: "access.ca:import_key"}, "POST /v1/ca/import", *_CA_KEY, traits=_UNINTERRUPTIBLE
 )
-ADMIT = Operation("admit", {_MANAGE: "access.grants:admit"}, "POST /v1/operators", Field("key", text(64)))
+ADMIT: Operation[access.AdmitReply] = Operation(
+    "admit", {_MANAGE: "access.grants:admit"}, "POST /v1/operators", Field("key", text(64))
+)
 _GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
-GRANT = Operation("grant", {_ADMIN: "access.grants:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)
+GRANT: Operation[access.GrantReply] = Operation(
+    "grant", {_ADMIN: "access.grants:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS
+)
 _TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None))
-GRANT_ROLE = Operation("grant_role", {_ADMIN: "access.grants:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS)
-GRANT_CLUSTER = Operation(
+GRANT_ROLE: Operation[access.GrantRoleReply] = Operation(
+    "grant_role", {_ADMIN: "access.grants:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS
+)
+GRANT_CLUSTER: Operation[access.GrantClusterReply] = Operation(
     "grant_cluster",
     {_CLUSTER_ADMIN: "access.grants:grant_cluster"},
     "POST /v1/grants",
@@ -218,86 +276,114 @@ GRANT_CLUSTER = Operation(
     _GRANT[1],
     traits=_UNINTERRUPTIBLE,
 )
-REVOKE_KEY = Operation(
+REVOKE_KEY: Operation[access.RevokeKeyReply] = Operation(
     "revoke_key",
     {_CLUSTER_ADMIN: "access.grants:revoke_key"},
     "POST /v1/revocations",
     _GRANT[0],
     traits=_UNINTERRUPTIBLE,
 )
-CHECK_GRANT = Operation("check_grant", {_NODE: "access.shared_grants:answer"}, "", _ID, Field("key", text(64)))
-HELLO = Operation("hello", {DEPLOYMENT_KEYS: "access.grants:hello"})
+CHECK_GRANT: Operation[access.CheckGrantReply] = Operation(
+    "check_grant", {_NODE: "access.shared_grants:answer"}, "", _ID, Field("key", text(64))
+)
+HELLO: Operation[routing.HelloReply] = Operation("hello", {DEPLOYMENT_KEYS: "access.grants:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
-RELAY = Operation(
+RELAY: Operation[routing.RelayReply, routing.RelayItem] = Operation(
     "relay",
     {_SOCKET | _NO_KEY: "access.relays:relay"},
     "POST /v1/relay",
     *_RELAY,
     traits=_STREAMS | Trait.ENDS_ON_EXPULSION,
 )
-SIGNED_COMMAND = Operation("order", {_NODE: "access.signed_commands:SignedCommands.carry_out"})
+SIGNED_COMMAND: Operation[routing.SignedCommandReply, routing.SignedCommandItem] = Operation(
+    "order", {_NODE: "access.signed_commands:SignedCommands.carry_out"}
+)
 
 # Notifications
 
 _RECEIVER = (Field("url", text(2048)), Field("name", text(64), None), Field("heartbeat", flag, False))
-ADD_RECEIVER = Operation("add_receiver", {_CLUSTER_ADMIN: "notifications.notify:add"}, "POST /v1/receivers", *_RECEIVER)
-RECEIVERS = Operation(
+ADD_RECEIVER: Operation[notifications.AddReceiverReply] = Operation(
+    "add_receiver", {_CLUSTER_ADMIN: "notifications.notify:add"}, "POST /v1/receivers", *_RECEIVER
+)
+RECEIVERS: Operation[notifications.ReceiversReply] = Operation(
     "receivers", {_CLUSTER_ADMIN: "notifications.notify:receivers"}, "GET /v1/receivers", traits=_NO_EVENT
 )
-REMOVE_RECEIVER = Operation(
+REMOVE_RECEIVER: Operation[notifications.RemoveReceiverReply] = Operation(
     "remove_receiver",
     {_CLUSTER_ADMIN: "notifications.notify:remove"},
     "DELETE /v1/receivers/{name}",
     Field("name", text(64)),
 )
-TEST_RECEIVERS = Operation(
+TEST_RECEIVERS: Operation[notifications.TestReceiversReply] = Operation(
     "test_receivers", {_CLUSTER_ADMIN: "notifications.notify:test"}, "POST /v1/receivers/test", _RECEIVER[1]
 )
-SHARE_LOSSES = Operation(
+SHARE_LOSSES: Operation[nodes.ShareLossesReply] = Operation(
     "share_losses", {_NODE: "replies.loss_json:merge"}, "", Field("hosts", array), Field("removed", array)
 )
-SHARE_NOTICES = Operation("share_notices", {_NODE: "notifications.notify:merge_notices"}, "", Field("notices", array))
+SHARE_NOTICES: Operation[notifications.ShareNoticesReply] = Operation(
+    "share_notices", {_NODE: "notifications.notify:merge_notices"}, "", Field("notices", array)
+)
 
 # The state of deployments
 
-PS = Operation(
+PS: Operation[common.Fields] = Operation(
     "ps",
     {_SOCKET: "status.status:ps", _NO_KEY: "access.key_socket:ps"},
     "GET /v1/deployments",
     traits=Trait.REPORTS_HEALTH | _ON_FULL_DISK,
 )
-SUMMARY = Operation("summary", {DEPLOYMENT_KEYS: "status.status:summary"}, traits=_ON_NETWORKS)
-STATUS = Operation("status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH)
-PROMISES = Operation("promises", {_VIEW: "status.status:promises"}, f"{_GET}/promises", traits=_HEALTH)
-ENDPOINTS = Operation("endpoints", {_VIEW: "status.status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH)
-REPORT = Operation("report", {_MEMBER: "status.status:report"}, "", _SIZES, _BRIEF, Field("replicas", flag, False))
-HOLDERS = Operation(
+SUMMARY: Operation[common.Fields] = Operation(
+    "summary", {DEPLOYMENT_KEYS: "status.status:summary"}, traits=_ON_NETWORKS
+)
+STATUS: Operation[common.Fields] = Operation("status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH)
+PROMISES: Operation[common.Fields] = Operation(
+    "promises", {_VIEW: "status.status:promises"}, f"{_GET}/promises", traits=_HEALTH
+)
+ENDPOINTS: Operation[common.Fields] = Operation(
+    "endpoints", {_VIEW: "status.status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH
+)
+REPORT: Operation[common.Fields] = Operation(
+    "report", {_MEMBER: "status.status:report"}, "", _SIZES, _BRIEF, Field("replicas", flag, False)
+)
+HOLDERS: Operation[routing.HoldersReply] = Operation(
     "holders",
     {_SOCKET: "deployment_lookup:holders", _NO_KEY: "access.key_socket:holders"},
     f"{_GET}/holders",
     traits=_MAY_BE_NEW | _ON_FULL_DISK,
 )
-PLACEMENT = Operation("placement", {_VIEW: "status.placement_facts:placement_facts"}, f"{_GET}/placement")
-HISTORY = Operation("history", {_VIEW: "deploy.history:generations"}, f"{_GET}/history")
-NETWORK = Operation(
+PLACEMENT: Operation[common.Fields] = Operation(
+    "placement", {_VIEW: "status.placement_facts:placement_facts"}, f"{_GET}/placement"
+)
+HISTORY: Operation[deploy.HistoryReply] = Operation("history", {_VIEW: "deploy.history:generations"}, f"{_GET}/history")
+NETWORK: Operation[networks.NetworkReply] = Operation(
     "network",
     {_DEPLOY: "networks.shared_network:network"},
     f"{_GET}/network",
     traits=_ON_FULL_DISK | _ON_NETWORKS | _NO_EVENT,
 )
-SECRET = Operation("secret", {_DEPLOY: "access.secrets:secret"}, f"{_GET}/secret", traits=_ON_FULL_DISK | _NO_EVENT)
+SECRET: Operation[deploy.SecretReply] = Operation(
+    "secret", {_DEPLOY: "access.secrets:secret"}, f"{_GET}/secret", traits=_ON_FULL_DISK | _NO_EVENT
+)
 
-STATS = Operation("stats", {_VIEW: "status.stats:stats"}, f"{_GET}/stats")
-HOST_STATS = Operation("host_stats", {_SOCKET | _NO_KEY: "status.stats:host_stats"}, "GET /v1/stats")
-LOCAL_STATS = Operation("local_stats", {_MEMBER: "status.stats:Measurements.report"})
-LOCAL_HOST_STATS = Operation("local_host_stats", {_NODE: "status.stats:Measurements.report"})
+STATS: Operation[diagnostics.StatsReply] = Operation("stats", {_VIEW: "status.stats:stats"}, f"{_GET}/stats")
+HOST_STATS: Operation[diagnostics.HostStatsReply] = Operation(
+    "host_stats", {_SOCKET | _NO_KEY: "status.stats:host_stats"}, "GET /v1/stats"
+)
+LOCAL_STATS: Operation[diagnostics.LocalStatsReply] = Operation(
+    "local_stats", {_MEMBER: "status.stats:Measurements.report"}
+)
+LOCAL_HOST_STATS: Operation[diagnostics.LocalHostStatsReply] = Operation(
+    "local_host_stats", {_NODE: "status.stats:Measurements.report"}
+)
 
 _EVENTS = (Field("app", text(255), None), _FOLLOW)
 _EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION
-EVENTS = Operation(
+EVENTS: Operation[diagnostics.EventsReply, diagnostics.EventsItem] = Operation(
     "events", {_VIEW | _CLUSTER_VIEW: "status.events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS
 )
-LOCAL_EVENTS = Operation("local_events", {_NODE: "status.events:local_events"}, "", *_EVENTS)
+LOCAL_EVENTS: Operation[diagnostics.LocalEventsReply, diagnostics.LocalEventsItem] = Operation(
+    "local_events", {_NODE: "status.events:local_events"}, "", *_EVENTS
+)
 
 _LOGS: tuple[Field, ...] = (
     _ANY_SERVICE,
@@ -307,16 +393,28 @@ _LOGS: tuple[Field, ...] = (
     Field("previous", flag, False),
 )
 _LOGS += (Field("since", timestamp, None), Field("until", timestamp, None), Field("timestamps", flag, False))
-LOGS = Operation("logs", {_VIEW: "containers.logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK)
-LOCAL_LOGS = Operation("local_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS)
-# Gary 0.17 sends these in place of the two above, if it has ``previous``, ``since`` or ``until``.
-FILTERED_LOGS = Operation("filtered_logs", {DEPLOYMENT_KEYS: "containers.logs:logs"}, "", *_LOGS)
-PREVIOUS_LOGS = Operation("previous_logs", {DEPLOYMENT_KEYS: "containers.previous_logs:of_all"}, "", *_LOGS)
-LOCAL_FILTERED_LOGS = Operation("local_filtered_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS)
-LOCAL_PREVIOUS_LOGS = Operation("local_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS)
-LOCAL_FILTERED_PREVIOUS_LOGS = Operation(
-    "local_filtered_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
+LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
+    "logs", {_VIEW: "containers.logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK
 )
+LOCAL_LOGS: Operation[containers.LocalLogsReply, containers.LocalLogsItem] = Operation(
+    "local_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
+)
+# Gary 0.17 sends these in place of the two above, if it has ``previous``, ``since`` or ``until``.
+FILTERED_LOGS: Operation[containers.FilteredLogsReply, containers.FilteredLogsItem] = Operation(
+    "filtered_logs", {DEPLOYMENT_KEYS: "containers.logs:logs"}, "", *_LOGS
+)
+PREVIOUS_LOGS: Operation[containers.PreviousLogsReply, containers.PreviousLogsItem] = Operation(
+    "previous_logs", {DEPLOYMENT_KEYS: "containers.previous_logs:of_all"}, "", *_LOGS
+)
+LOCAL_FILTERED_LOGS: Operation[containers.LocalFilteredLogsReply, containers.LocalFilteredLogsItem] = Operation(
+    "local_filtered_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
+)
+LOCAL_PREVIOUS_LOGS: Operation[containers.LocalPreviousLogsReply, containers.LocalPreviousLogsItem] = Operation(
+    "local_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
+)
+LOCAL_FILTERED_PREVIOUS_LOGS: Operation[
+    containers.LocalFilteredPreviousLogsReply, containers.LocalFilteredPreviousLogsItem
+] = Operation("local_filtered_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS)
 
 # Changes to deployments
 
@@ -324,7 +422,7 @@ _USE_DATA = Field("use_data", strings, None)
 _NEW_DATA = Field("new_data", flag, False)
 _NO_WAY_BACK = Field("no_way_back", flag, False)  # Only Gary 0.17 acts on it.
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _NO_WAY_BACK, _CREDENTIAL)
-DEPLOY = Operation(
+DEPLOY: Operation[deploy.DeployReply] = Operation(
     "deploy",
     {_DEPLOY | _CLUSTER_DEPLOY: "deploy.deploy:deploy"},
     "POST /v1/deployments",
@@ -335,63 +433,95 @@ DEPLOY = Operation(
     _NEW_DATA,
     traits=_MAY_BE_NEW,
 )
-REMOVE = Operation("remove", {_ADMIN: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
-SCALE = Operation("scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts))
-RESTART = Operation(
+REMOVE: Operation[deploy.RemoveReply] = Operation(
+    "remove", {_ADMIN: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS
+)
+SCALE: Operation[deploy.ScaleReply] = Operation(
+    "scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts)
+)
+RESTART: Operation[deploy.RestartReply] = Operation(
     "restart", {_DEPLOY: "deploy.restart:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
 )
-STOP = Operation("stop", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
-START = Operation(
+STOP: Operation[deploy.StopReply] = Operation(
+    "stop", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/stop", _SERVICES
+)
+START: Operation[deploy.StartReply] = Operation(
     "start", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/start", _SERVICES, Field("resume", flag, False)
 )
 _ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
-ROLLBACK = Operation("rollback", {_DEPLOY: "deploy.history:rollback"}, f"{_POST}/rollback", *_ROLLBACK)
+ROLLBACK: Operation[deploy.RollbackReply] = Operation(
+    "rollback", {_DEPLOY: "deploy.history:rollback"}, f"{_POST}/rollback", *_ROLLBACK
+)
 _REBALANCE = (_DRY_RUN, Field("timeout_s", seconds(), REBALANCE_TIMEOUT_S))
-REBALANCE = Operation(
+REBALANCE: Operation[deploy.RebalanceReply, deploy.RebalanceItem] = Operation(
     "rebalance", {_DEPLOY: "nodes.rebalance:rebalance"}, f"{_POST}/rebalance", *_REBALANCE, traits=_STREAMS
 )
-OFFER_SLOTS = Operation("offer_slots", {_MEMBER: "nodes.rebalance:offer_slots"}, "", _SLOTS)
+OFFER_SLOTS: Operation[deploy.OfferSlotsReply] = Operation(
+    "offer_slots", {_MEMBER: "nodes.rebalance:offer_slots"}, "", _SLOTS
+)
 
 _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests", array))
-CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy.address_check:answer_check"}, "", *_SALTED)
-CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy.host_check:answer_check"})
-MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy.disk_estimate:measure"}, "", _SLOTS)
-MEASURE_LIVE = Operation("measure_live", {_MEMBER: "drills.data.measuring:measure_here"})
-SEARCH_PATHS = Operation("search_paths", {_NODE: "volumes.mounts.path_search:Searches.answer"})
+CHECK_ADDRESSES: Operation[deploy.CheckAddressesReply] = Operation(
+    "check_addresses", {_NODE: "deploy.address_check:answer_check"}, "", *_SALTED
+)
+CHECK_REPLICATION: Operation[deploy.CheckReplicationReply] = Operation(
+    "check_replication", {_NODE: "deploy.host_check:answer_check"}
+)
+MEASURE_DATA: Operation[deploy.MeasureDataReply] = Operation(
+    "measure_data", {_MEMBER: "deploy.disk_estimate:measure"}, "", _SLOTS
+)
+MEASURE_LIVE: Operation[drills.MeasureLiveReply] = Operation(
+    "measure_live", {_MEMBER: "drills.data.measuring:measure_here"}
+)
+SEARCH_PATHS: Operation[deploy.SearchPathsReply] = Operation(
+    "search_paths", {_NODE: "volumes.mounts.path_search:Searches.answer"}
+)
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
-SEARCH_PROJECT = Operation("search_project", {_NODE: "volumes.mounts.project_search:answer"}, "", *_PROJECT)
-LAYER_FILES = Operation("layer_files", {_NODE: "deploy.left_files:answer"}, "", Field("project", text(512)))
+SEARCH_PROJECT: Operation[deploy.SearchProjectReply] = Operation(
+    "search_project", {_NODE: "volumes.mounts.project_search:answer"}, "", *_PROJECT
+)
+LAYER_FILES: Operation[deploy.LayerFilesReply] = Operation(
+    "layer_files", {_NODE: "deploy.left_files:answer"}, "", Field("project", text(512))
+)
 _SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", strings), Field("measures", flag, False))
-SEARCH_DATA = Operation("search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT)
+SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
+    "search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT
+)
 
 # Images and files
 
-EARLIER_IMAGES = Operation(
+EARLIER_IMAGES: Operation[images.EarlierImagesReply] = Operation(
     "earlier_images", {_NODE: "images.earlier_images:answer"}, "", Field("id", text(512)), Field("keys", strings)
 )
 _ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand", mapping, None))
 _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
 _RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None), _USE_DATA, _NEW_DATA)
-RESOLVE = Operation(
+RESOLVE: Operation[images.ResolveReply, images.ResolveItem] = Operation(
     "resolve",
     {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
     "POST /v1/resolve",
     *_RESOLVE,
     traits=_STREAMS | _MAY_BE_NEW | _NO_EVENT,
 )
-INSPECT_IMAGES = Operation(
+INSPECT_IMAGES: Operation[images.InspectImagesReply] = Operation(
     "inspect_images",
     {_SOCKET: "member_engines:inspect_images"},
     "POST /v1/images/inspect",
     Field("names", strings),
 )
 _IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
-ASK_ENGINE = Operation("ask_engine", {_MEMBER: "member_engines:answer"}, "", *_IMAGE)
+ASK_ENGINE: Operation[images.AskEngineReply] = Operation("ask_engine", {_MEMBER: "member_engines:answer"}, "", *_IMAGE)
 _IMAGE_ID = (Field("repository", text(512)), Field("id", text(128)))
-IDENTIFY_IMAGE = Operation("identify_image", {_NODE: "images.kept_images:identify"}, "", *_IMAGE_ID)
+IDENTIFY_IMAGE: Operation[images.IdentifyImageReply] = Operation(
+    "identify_image", {_NODE: "images.kept_images:identify"}, "", *_IMAGE_ID
+)
 _HOLDINGS = (Field("keys", array), Field("recount", flag, False))
-CONTENT_HOLDINGS = Operation("content_holdings", {_MEMBER: "images.content:holdings"}, "", *_HOLDINGS)
-CONTENT_TICKET = Operation("content_ticket", {_MEMBER: "images.content:ticket"}, "", Field("key", text(512)))
+CONTENT_HOLDINGS: Operation[images.ContentHoldingsReply] = Operation(
+    "content_holdings", {_MEMBER: "images.content:holdings"}, "", *_HOLDINGS
+)
+CONTENT_TICKET: Operation[images.ContentTicketReply] = Operation(
+    "content_ticket", {_MEMBER: "images.content:ticket"}, "", Field("key", text(512))
+)
 
 # Streams to containers, and one-off containers
 
@@ -400,8 +530,10 @@ _TICKET_HANDLERS = {
     _DEPLOY: "containers.container_streams:request_ticket",
     _MEMBER: "containers.container_streams:offer",
 }
-CONTAINER_TICKET = Operation("container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET, traits=_NO_EVENT)
-RUN = Operation(
+CONTAINER_TICKET: Operation[containers.ContainerTicketReply] = Operation(
+    "container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET, traits=_NO_EVENT
+)
+RUN: Operation[containers.RunReply, containers.RunItem] = Operation(
     "run",
     {_DEPLOY: "containers.one_offs:OneOffs.route", _MEMBER: "containers.one_offs:OneOffs.run"},
     f"{_POST}/run",
@@ -417,7 +549,7 @@ RUN = Operation(
     ),
     traits=_STREAMS | _NO_EVENT,
 )
-RESOLVE_RUN = Operation(
+RESOLVE_RUN: Operation[containers.ResolveRunReply, containers.ResolveRunItem] = Operation(
     "resolve_run",
     {_DEPLOY: "containers.one_offs:OneOffs.route", _MEMBER: "containers.one_offs:pin"},
     f"{_POST}/run/resolve",
@@ -426,77 +558,105 @@ RESOLVE_RUN = Operation(
     traits=_STREAMS | _NO_EVENT,
 )
 _START_HANDLERS = {_DEPLOY: "containers.one_offs:start", _MEMBER: "containers.one_offs:OneOffs.start"}
-START_RUN = Operation("start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID, traits=_NO_EVENT)
+START_RUN: Operation[containers.StartRunReply] = Operation(
+    "start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID, traits=_NO_EVENT
+)
 _END_HANDLERS = {_DEPLOY: "containers.one_offs:end", _MEMBER: "containers.one_offs:OneOffs.end"}
-END_RUN = Operation("end_run", _END_HANDLERS, f"{_POST}/run/end", Field("name", text(255)))
+END_RUN: Operation[containers.EndRunReply] = Operation(
+    "end_run", _END_HANDLERS, f"{_POST}/run/end", Field("name", text(255))
+)
 
 # Moves of data
 
-RELEASE = Operation(
+RELEASE: Operation[volumes.ReleaseReply] = Operation(
     "release", {_ADMIN: "volumes.release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), "")
 )
 _ACCEPT = (_SLOT, Field("empty", flag, False))
-ACCEPT = Operation(
+ACCEPT: Operation[volumes.AcceptReply] = Operation(
     "accept", {_ADMIN: "volumes.accept:accept"}, f"{_POST}/accept", *_ACCEPT, Field("low_memory", flag, False)
 )
-ACCEPT_FINDINGS = Operation("accept_findings", {_MEMBER: "volumes.accept:accept_findings"}, "", *_ACCEPT)
-MOVES = Operation("moves", {_VIEW: "volumes.moves:moves"}, f"{_GET}/moves")
-MOVE = Operation("move", {_DEPLOY: "volumes.moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN)
-CANCEL_MOVE = Operation("cancel_move", {_DEPLOY: "volumes.moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE)
-BEGIN_MOVE = Operation("begin_move", {_MEMBER: "volumes.moves:begin"}, "", _SLOT, _TO, _DRY_RUN)
-END_MOVE = Operation("end_move", {_MEMBER: "volumes.moves:end"}, "", _SLOT, _FORCE)
-MOVE_PROGRESS = Operation("move_progress", {_MEMBER: "volumes.moves:progress"})
-DATA_CAPACITY = Operation("data_capacity", {_NODE: "volumes.moves:capacity"})
-DATA_TICKET = Operation(
+ACCEPT_FINDINGS: Operation[volumes.AcceptFindingsReply] = Operation(
+    "accept_findings", {_MEMBER: "volumes.accept:accept_findings"}, "", *_ACCEPT
+)
+MOVES: Operation[volumes.MovesReply] = Operation("moves", {_VIEW: "volumes.moves:moves"}, f"{_GET}/moves")
+MOVE: Operation[volumes.MoveReply] = Operation(
+    "move", {_DEPLOY: "volumes.moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN
+)
+CANCEL_MOVE: Operation[volumes.CancelMoveReply] = Operation(
+    "cancel_move", {_DEPLOY: "volumes.moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE
+)
+BEGIN_MOVE: Operation[volumes.BeginMoveReply] = Operation(
+    "begin_move", {_MEMBER: "volumes.moves:begin"}, "", _SLOT, _TO, _DRY_RUN
+)
+END_MOVE: Operation[volumes.EndMoveReply] = Operation("end_move", {_MEMBER: "volumes.moves:end"}, "", _SLOT, _FORCE)
+MOVE_PROGRESS: Operation[volumes.MoveProgressReply] = Operation("move_progress", {_MEMBER: "volumes.moves:progress"})
+DATA_CAPACITY: Operation[volumes.DataCapacityReply] = Operation("data_capacity", {_NODE: "volumes.moves:capacity"})
+DATA_TICKET: Operation[volumes.DataTicketReply] = Operation(
     "data_ticket", {_MEMBER: "volumes.moves:ticket"}, "", Field("move", text(512)), Field("final", flag, False)
 )
 
 # Replicated data
 
 _GROUP, _SNAPSHOT, _PREPARED = Field("group", text(512)), (_SLOT, _ID, _DRY_RUN), Field("reply", mapping, {})
-REPLICATION = Operation("replication", {_VIEW: "replication.promote:replication"}, f"{_GET}/replication")
-GROUP_REPORTS = Operation("group_reports", {_MEMBER: "replication.survey:report_groups"})
-PROMOTE = Operation(
+REPLICATION: Operation[replication.ReplicationReply] = Operation(
+    "replication", {_VIEW: "replication.promote:replication"}, f"{_GET}/replication"
+)
+GROUP_REPORTS: Operation[replication.GroupReportsReply] = Operation(
+    "group_reports", {_MEMBER: "replication.survey:report_groups"}
+)
+PROMOTE: Operation[replication.PromoteReply] = Operation(
     "promote", {_ADMIN: "replication.promote:promote"}, f"{_POST}/promote", _SLOT, _TO, _FORCE, _DRY_RUN
 )
 _PROMOTION = (_GROUP, _FORCE, Field("term", array), Field("plan", mapping))
-BEGIN_PROMOTION = Operation("begin_promotion", {_MEMBER: "replication.promote:begin"}, "", *_PROMOTION)
-SNAPSHOTS = Operation("snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT)
-RESTORE_SNAPSHOT = Operation(
+BEGIN_PROMOTION: Operation[replication.BeginPromotionReply] = Operation(
+    "begin_promotion", {_MEMBER: "replication.promote:begin"}, "", *_PROMOTION
+)
+SNAPSHOTS: Operation[replication.SnapshotsReply] = Operation(
+    "snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT
+)
+RESTORE_SNAPSHOT: Operation[replication.RestoreSnapshotReply] = Operation(
     "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT
 )
-REMOVE_SNAPSHOT = Operation(
+REMOVE_SNAPSHOT: Operation[replication.RemoveSnapshotReply] = Operation(
     "remove_snapshot", {_ADMIN: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
 )
 _SOURCE = (_GROUP, _PREPARED, Field("source", text(512)))
-BEGIN_SNAPSHOT_RESTORE = Operation("begin_snapshot_restore", {_MEMBER: "replication.snapshots:go_back"}, "", *_SOURCE)
-DELETE_SNAPSHOT = Operation("delete_snapshot", {_MEMBER: "replication.snapshots:delete"}, "", _GROUP, _PREPARED)
+BEGIN_SNAPSHOT_RESTORE: Operation[replication.BeginSnapshotRestoreReply] = Operation(
+    "begin_snapshot_restore", {_MEMBER: "replication.snapshots:go_back"}, "", *_SOURCE
+)
+DELETE_SNAPSHOT: Operation[replication.DeleteSnapshotReply] = Operation(
+    "delete_snapshot", {_MEMBER: "replication.snapshots:delete"}, "", _GROUP, _PREPARED
+)
 _WANTED = (_GROUP, Field("name", text(512)), Field("held", array))
-SNAPSHOT_TICKET = Operation("snapshot_ticket", {_MEMBER: "images.content:snapshot_ticket"}, "", *_WANTED)
+SNAPSHOT_TICKET: Operation[replication.SnapshotTicketReply] = Operation(
+    "snapshot_ticket", {_MEMBER: "images.content:snapshot_ticket"}, "", *_WANTED
+)
 # A removed application has no members and no grants, so these are commands for the cluster, and take no ``app``.
 _REMOVED = Field("application", text(255))
-EXPORT_DATA = Operation(
+EXPORT_DATA: Operation[replication.ExportDataReply, replication.ExportDataItem] = Operation(
     "export_data",
     {_CLUSTER_ADMIN: "replication.export_data:export_data"},
     "POST /v1/export-data",
     *(_REMOVED, Field("from", strings, None)),
     traits=_STREAMS | _MAY_BE_NEW,
 )
-REPORT_LEFT_DATA = Operation("report_left_data", {_NODE: "replication.export_host:report"}, "", _ID)
-EXPORT_LEFT_DATA = Operation(
+REPORT_LEFT_DATA: Operation[replication.ReportLeftDataReply] = Operation(
+    "report_left_data", {_NODE: "replication.export_host:report"}, "", _ID
+)
+EXPORT_LEFT_DATA: Operation[replication.ExportLeftDataReply, replication.ExportLeftDataItem] = Operation(
     "export_left_data",
     {_NODE: "replication.export_host:export"},
     "",
     *(_REMOVED, Field("groups", mapping), Field("claim", array), Field("kept", strings, None)),
     traits=_UNINTERRUPTIBLE,
 )
-END_LEFT_GROUPS = Operation(
+END_LEFT_GROUPS: Operation[replication.EndLeftGroupsReply] = Operation(
     "end_left_groups", {_NODE: "replication.export_host:learn_ends"}, "", _ID, Field("records", mapping)
 )
 
 # Drills
 
-DRILL = Operation(
+DRILL: Operation[drills.DrillReply, drills.DrillItem] = Operation(
     "drill",
     {_ADMIN: "drills.operation:route", _MEMBER: "drills.operation:run"},
     f"{_POST}/drill",
@@ -504,7 +664,9 @@ DRILL = Operation(
     Field("timeout_s", seconds(days_max=7), DRILL_TIMEOUT_S),
     traits=_STREAMS,
 )
-RUN_CHECK = Operation("run_check", {_MEMBER: "drills.checks:run"}, "", _SLOT, Field("command", strings))
+RUN_CHECK: Operation[drills.RunCheckReply] = Operation(
+    "run_check", {_MEMBER: "drills.checks:run"}, "", _SLOT, Field("command", strings)
+)
 
 # Backups
 
@@ -512,8 +674,10 @@ _REPOSITORY, _READS = (
     (Field("repository", text(4096), None), Field("secret", lines(65_536), None)),
     _STREAMS | _MAY_BE_NEW,
 )
-BACKUP = Operation("backup", {_DEPLOY: "backups.backups:backup"}, f"{_POST}/backup", traits=_STREAMS)
-BACKUPS = Operation(
+BACKUP: Operation[backups.BackupReply, backups.BackupItem] = Operation(
+    "backup", {_DEPLOY: "backups.backups:backup"}, f"{_POST}/backup", traits=_STREAMS
+)
+BACKUPS: Operation[backups.BackupsReply, backups.BackupsItem] = Operation(
     "backups",
     {_VIEW | _CLUSTER_ADMIN: "backups.backups:Repositories.backups"},
     f"{_POST}/backups/list",
@@ -521,7 +685,7 @@ BACKUPS = Operation(
     traits=_READS,
 )
 _CHOICE = (*_REPOSITORY, Field("id", text(64), None))
-READ_BACKUP = Operation(
+READ_BACKUP: Operation[backups.ReadBackupReply, backups.ReadBackupItem] = Operation(
     "read_backup",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.read"},
     f"{_POST}/backups/read",
@@ -529,13 +693,17 @@ READ_BACKUP = Operation(
     traits=_READS,
 )
 _RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _CREDENTIAL)
-RESTORE = Operation(
+RESTORE: Operation[backups.RestoreReply, backups.RestoreItem] = Operation(
     "restore",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.restore"},
     "POST /v1/restore",
     *_RESTORE,
     traits=_READS,
 )
-RUN_BACKUP = Operation("run_backup", {_MEMBER: "backups.backup_members:run_backup"})
-BACKUP_SLOTS = Operation("backup_slots", {_MEMBER: "backups.backup_members:save_slots"})
-LOCK_REPOSITORY_CREATION = Operation("lock_repository_creation", {_NODE: "backups.backup_members:Locks.lock_creation"})
+RUN_BACKUP: Operation[backups.RunBackupReply] = Operation("run_backup", {_MEMBER: "backups.backup_members:run_backup"})
+BACKUP_SLOTS: Operation[backups.BackupSlotsReply] = Operation(
+    "backup_slots", {_MEMBER: "backups.backup_members:save_slots"}
+)
+LOCK_REPOSITORY_CREATION: Operation[backups.LockRepositoryCreationReply] = Operation(
+    "lock_repository_creation", {_NODE: "backups.backup_members:Locks.lock_creation"}
+)

@@ -15,7 +15,7 @@ import stat
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
 from gary.cli.access.key_file import load_key
@@ -32,10 +32,13 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
+    from gary.protocol.replies.common import Gap
 
 ANSWER_TIMEOUT_S = 120.0
 
 SUMMARIES_AT_ONCE = 8
+MISREADINGS = (LookupError, TypeError, AttributeError, ValueError)
+"""What code raises if a field of a response is missing or has another type."""
 
 Answer = Mapping[str, Any]
 """A JSON response from an agent. An agent of another version may omit fields."""
@@ -53,6 +56,7 @@ class Client:
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
         self._response_timeout_s = response_timeout_s
         self._socket_path = socket_path
+        self._last_items: dict[tuple[Operation, object], object] = {}
         self._operator = Operator(
             lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map, time.sleep
         )
@@ -78,40 +82,76 @@ class Client:
     def require_one_host(self) -> None:
         """Raise ``BadInput`` if the user has not said which host "this node" is."""
 
-    def call(self, operation: Operation, **arguments: Any) -> Answer:
+    @overload
+    def call(self, operation: Operation[dict[str, Any]], **arguments: Any) -> Answer: ...
+    @overload
+    def call(self, operation: Operation[R], **arguments: Any) -> R: ...
+    def call(self, operation: Operation, **arguments: Any) -> Any:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
-        answer: Answer = {}
+        answer: Any = {}
         for item in self.stream(operation, **arguments):
             answer = item
         return answer
 
-    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
+    @overload
+    def stream(self, operation: Operation[dict[str, Any], dict[str, Any]], **arguments: Any) -> Iterator[Answer]: ...
+    @overload
+    def stream(self, operation: Operation[R, T], **arguments: Any) -> Iterator[R | T | Gap]: ...
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Any]:
         """Run an API operation and yield the items of its response as they arrive. An error item is raised.
 
         An operation on a deployment is routed to a node that stores the deployment.
         """
+        return self._command(operation, arguments)
+
+    def _command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Any]:
         _check_utf8(arguments)
-        return (dict(item) for item in self._operator.command(operation, arguments))
+        return (self._noted(operation, arguments, dict(item)) for item in self._operator.command(operation, arguments))
 
     def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
         """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
         _check_utf8(arguments)
-        return self._operator.deploy(arguments, artifacts)
+        return self._noted(ops.DEPLOY, arguments, self._operator.deploy(arguments, artifacts))
 
     def prepare_run(self, service: str, spec: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
         """Upload what a service needs that is not deployed, and return further arguments for the ``run`` operation."""
         _check_utf8(spec)
         return self._operator.prepare_run(service, spec, artifacts)
 
-    def use_backups(self, operation: Operation, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+    @overload
+    def use_backups(
+        self, operation: Operation[dict[str, Any], dict[str, Any]], app: str, arguments: Mapping[str, Any]
+    ) -> Iterator[Answer]: ...
+    @overload
+    def use_backups(
+        self, operation: Operation[R, T], app: str, arguments: Mapping[str, Any]
+    ) -> Iterator[R | T | Gap]: ...
+    def use_backups(self, operation: Operation, app: str, arguments: Mapping[str, Any]) -> Iterator[Any]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
         _check_utf8([app, arguments])
-        return self._operator.use_backups(operation, app, arguments)
+        items = self._operator.use_backups(operation, app, arguments)
+        return (self._noted(operation, arguments, item) for item in items)
 
     def credential(self, app: str, *, with_shared: bool = False) -> str:
         """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
         _check_utf8(app)
         return str(self._operator.shared_credential(app)) if with_shared else self._operator.credential(app)
+
+    def check_responses(self) -> None:
+        """Raise ``CommandError`` if the last response to any operation does not have its type.
+
+        Commands trust the types, because loading them takes time. Call this after one of the ``MISREADINGS``.
+        """
+        from gary.protocol.reply_types import read_response
+        from gary.spec import SpecError
+
+        for (operation, _), item in list(self._last_items.items()):
+            try:
+                read_response(operation, item)
+            except SpecError as error:
+                message = f"invalid response from the agent to '{operation.name}': {error}"
+                hint = "compare the versions of the CLI and the agents with 'gary version' and 'gary upgrade'"
+                raise CommandError(ErrorCode.INTERNAL, message, hint) from error
 
     def _request_local(self, name: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Send an operation to this host's agent over HTTP, and yield the items of the response."""
@@ -124,10 +164,12 @@ class Client:
         body = {field.name: arguments[field.name] for field in fields if arguments.get(field.name) is not None}
         timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
         with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
-            if streams:
-                yield from (_checked(decoded(line)) for line in response.lines())
-            else:
-                yield _checked(decoded(response.read()))
+            for line in response.lines() if streams else [response.read()]:
+                yield self._noted(operation, arguments, _checked(decoded(line)))
+
+    def _noted(self, operation: Operation, arguments: Mapping[str, Any], item: T) -> T:
+        self._last_items[operation, arguments.get("app")] = item
+        return item
 
     @contextlib.contextmanager
     def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:

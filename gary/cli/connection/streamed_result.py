@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
 
 from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import NotConverged
 from gary.cli.terminal import print_json, print_stderr
 from gary.model.reasons import describe
 
+Item = TypeVar("Item", bound=Mapping[str, Any])
+Result = TypeVar("Result")
 
-def streamed_result(
-    items: Iterable[Answer], key: str, awaited: str, *, as_json: bool, warnings: Sequence[str] = ()
-) -> Answer:
-    """Print the progress on stderr, or every item as a line of JSON. Return the result: the item that has ``key``.
+
+def final_result(
+    items: Iterable[Item],
+    as_result: Callable[[Item], Result | None],
+    awaited: str,
+    *,
+    as_json: bool,
+    warnings: Sequence[str] = (),
+) -> Result:
+    """Print the progress on stderr, or every item as a line of JSON. Return the item that ``as_result`` accepts.
 
     Raises ``NotConverged`` if there is none. ``awaited`` completes "the agent closed the connection before ...".
     ``warnings`` are added to the first line of JSON, because scripts do not expect another kind of line.
@@ -23,10 +32,16 @@ def streamed_result(
         if as_json:
             print_json({**item, "warnings": [*warnings, *item.get("warnings", ())]} if warnings else item)
             warnings = ()
-        if key in item:
-            result = item
+        if (found := as_result(item)) is not None:
+            result = found
         elif "message" in item and not as_json:
-            print_stderr(describe(str(item["message"])))
+            print_stderr(describe(item["message"]))
     if result is None:
         raise NotConverged(f"the agent closed the connection before {awaited}")
     return result
+
+
+def streamed_result(
+    items: Iterable[Answer], key: str, awaited: str, *, as_json: bool, warnings: Sequence[str] = ()
+) -> Answer:
+    return final_result(items, lambda item: item if key in item else None, awaited, as_json=as_json, warnings=warnings)

@@ -41,7 +41,7 @@ def change_services(
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
         hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation.name, found, app)),
     ):
-        answer = agent.call(operation, app=app, **arguments)
+        answer: Answer = agent.call(operation, app=app, **arguments)
     print_changes(answer, as_json, dry_run=False)
     return answer
 

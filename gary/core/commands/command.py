@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
@@ -17,13 +17,20 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.protocol.operations import Operation
 
+if TYPE_CHECKING:
+    import typing_extensions  # Python 3.11 has no defaults for type variables.
+
+    Item = typing_extensions.TypeVar("Item", bound=Mapping[str, object], contravariant=True, default=Any)
+else:
+    Item = TypeVar("Item")
+
 Json = dict[str, Any]
 CONFINED = "confined"
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
-    """One request to the agent. Its handler returns the reply, and may send items through ``responder`` before that.
+class Command(Generic[Item]):
+    """One request to the agent. Its handler returns the reply, and may ``send`` items before that.
 
     ``command[NAME]`` is a validated field of the operation. ``arguments`` also has whatever else the caller has sent.
     ``asker`` is the requesting node, if another node sent or relayed the request. ``operator`` is the public key of
@@ -38,6 +45,9 @@ class Command:
 
     def __getitem__(self, name: str) -> Any:
         return self.arguments[name]
+
+    def send(self, item: Item) -> None:
+        self.responder.item(item)
 
     @property
     def is_confined(self) -> bool:

@@ -1,10 +1,13 @@
-"""The requests that handlers send to other nodes: to several at once, on behalf of a client, or for a stream."""
+"""The requests that handlers send to other nodes: to several at once, on behalf of a client, or for a stream.
+
+The replies are not checked against their types. See ``gary.protocol.reading`` before you use their fields.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
@@ -19,14 +22,16 @@ from gary.protocol.operations import Operation
 REPLY_WAIT_S = 1.0
 FIRST_ITEM_WAIT_S = 3.0
 ASKED_AT_ONCE_MAX = 128
+Reply = TypeVar("Reply")
+Item = TypeVar("Item")
 
 
 async def ask_all(
-    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json
-) -> dict[NodeId, Json]:
+    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation[Reply], arguments: Json
+) -> dict[NodeId, Reply]:
     """Request ``operation`` from all ``nodes``. Return this node's reply, and those that arrive within a second."""
 
-    async def ask(node: NodeId) -> Json | None:
+    async def ask(node: NodeId) -> Reply | None:
         try:
             return await here.tasks.call(node, operation, arguments, REPLY_WAIT_S)
         except CommandError as error:
@@ -39,10 +44,10 @@ async def ask_all(
 
 
 async def ask_each(
-    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json, wait_s: float
-) -> dict[NodeId, Json | CommandError]:
+    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation[Reply], arguments: Json, wait_s: float
+) -> dict[NodeId, Reply | CommandError]:
     """Request ``operation`` from any number of ``nodes``, this one included. Return the reply or the error of each."""
-    unasked, replies = list(nodes), dict[NodeId, Json | CommandError]()
+    unasked, replies = list(nodes), dict[NodeId, Reply | CommandError]()
 
     async def ask_in_turn() -> None:
         while unasked:
@@ -57,8 +62,8 @@ async def ask_each(
 
 
 async def forward(
-    here: CommandedNode, deployment: Deployment, node: NodeId, operation: Operation, arguments: Json, hint: str
-) -> Json:
+    here: CommandedNode, deployment: Deployment, node: NodeId, operation: Operation[Reply], arguments: Json, hint: str
+) -> Reply:
     """Let the member ``node``, which may be this one, carry out a command. ``hint`` is for errors that have none."""
     try:
         return await here.tasks.call(node, operation, {**arguments, "deployment": deployment.id}, REQUEST_TIMEOUT_S)
@@ -79,16 +84,17 @@ async def forward(
 async def read_items(
     here: CommandedNode,
     node: NodeId,
-    operation: Operation,
+    operation: Operation[Reply, Item],
     arguments: Json,
-    each: Callable[[Mapping[str, Any]], None],
+    each: Callable[[Reply | Item], None],
     room: Callable[[], int] | None = None,
 ) -> None:
     """Pass each item of a streamed response to ``each``, also if it comes in batches. Raises ``CommandError``."""
     unpacker = Unpacker()
 
-    def unpack(received: Json) -> None:
-        for item in filter(None, unpacker.items_in(received)):
+    def unpack(received: Any) -> None:
+        items: Iterable[Any] = unpacker.items_in(received)
+        for item in filter(None, items):
             each(item)
 
     unpack(await here.tasks.stream(node, operation, arguments, FIRST_ITEM_WAIT_S, unpack, room))

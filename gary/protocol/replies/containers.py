@@ -1,0 +1,25 @@
+"""The replies about containers."""
+
+from typing import Any
+
+ContainerTicketReply = dict[str, Any]
+RunReply = dict[str, Any]
+RunItem = dict[str, Any]
+ResolveRunReply = dict[str, Any]
+ResolveRunItem = dict[str, Any]
+StartRunReply = dict[str, Any]
+EndRunReply = dict[str, Any]
+LogsReply = dict[str, Any]
+LogsItem = dict[str, Any]
+LocalLogsReply = dict[str, Any]
+LocalLogsItem = dict[str, Any]
+FilteredLogsReply = dict[str, Any]
+FilteredLogsItem = dict[str, Any]
+PreviousLogsReply = dict[str, Any]
+PreviousLogsItem = dict[str, Any]
+LocalFilteredLogsReply = dict[str, Any]
+LocalFilteredLogsItem = dict[str, Any]
+LocalPreviousLogsReply = dict[str, Any]
+LocalPreviousLogsItem = dict[str, Any]
+LocalFilteredPreviousLogsReply = dict[str, Any]
+LocalFilteredPreviousLogsItem = dict[str, Any]

@@ -1,0 +1,5 @@
+"""The replies about networks."""
+
+from typing import Any
+
+NetworkReply = dict[str, Any]
