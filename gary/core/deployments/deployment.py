@@ -24,7 +24,7 @@ from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.format_floor import bind_stopped_slots, raise_format
+from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import MemberRole, State
@@ -430,8 +430,6 @@ class Deployment:
         if state.is_shared_resource and self.sync.is_synced:
             record_shared_endpoints(self.id, self._node, state, draft)
         self.departure.forget_lost_members(state, view, draft, now)
-        if state.early_claims and self.sync.is_synced_with_all:
-            bind_stopped_slots(state, view, draft)
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
         for slot in own:

@@ -167,20 +167,37 @@ def test_a_database_whose_host_is_lost_during_the_upgrade_does_not_start_empty(f
     assert cluster.run_until(lambda: "db/1" in cluster.running(), 30.0)
 
 
-def test_a_database_that_was_stopped_before_the_upgrade_starts_only_on_its_data() -> None:
-    cluster = settled(unfinished(formats.FIRST), SHOP)
-    home = database(cluster)
-    others = [host for host in cluster.hosts if host is not home]
-    cluster.answer(home, "scale", {"app": "shop", "services": {"db": 0}})
-    cluster.run(20.0)
-    cluster.kill(home)
-    install(cluster, others)
-    cluster.run(20.0)
-    cluster.answer(others[0], "scale", {"app": "shop", "services": {"db": 1}})
+def scale_database(cluster: Cluster, host: Host, replicas: int) -> None:
+    cluster.answer(host, "scale", {"app": "shop", "services": {"db": replicas}})
     cluster.run(30.0)
+
+
+@pytest.mark.parametrize("fate", ["has left", "has left, and is upgraded first", "is down", "misses a member"])
+def test_a_database_that_was_stopped_before_the_upgrade_waits_until_the_operator_names_its_host(fate: str) -> None:
+    cluster = settled(unfinished(formats.FIRST), replace(SHOP, resilience=2))
+    home = database(cluster)
+    others = [host for host in cluster.hosts if host is not home and host.agent.deployments]
+    scale_database(cluster, home, 0)
+    if fate.startswith("has left"):
+        for operation in ("drain", "undrain"):
+            cluster.answer(home, operation, {"node": home.node})
+        assert cluster.run_until(lambda: not home.agent.deployments, 120.0)
+    if fate == "has left, and is upgraded first":
+        install(cluster, [home])
+        assert formats.FIRST < state_on(others[0]).format < formats.FLOOR
+    elif fate != "has left":
+        cluster.kill(home if fate == "is down" else others[1])
+    install(cluster, cluster.live())
+    scale_database(cluster, others[0], 1)
+    cluster.run(120.0)
     assert "db/1" not in cluster.running()
+    problems = cluster.answer(others[0], "status", {"app": "shop"})["problems"]
+    assert "gary release shop/db/1 --to HOST" in str(problems)
+
     install(cluster, [home])
-    assert database(cluster) is home
+    cluster.answer(others[0], "release", {"app": "shop", "slot": "db/1", "to": home.name})
+    cluster.run(30.0)
+    assert (database(cluster), is_whole(cluster, home)) == (home, True)
 
 
 @pytest.mark.parametrize("index", range(3))

@@ -115,7 +115,7 @@ from gary.core.deployments.documents.fact_values import (
     read_adoption,
     read_calling,
     read_copy_of_home,
-    read_early_claims,
+    read_early_data,
     read_failure_record,
     read_findings,
     read_format,
@@ -258,6 +258,7 @@ class Document:
         known = dict(registers(SPECS, read_spec))
         format = max(registers(FORMATS, read_format), default=formats.FIRST)
         history = registers(HISTORY, lambda key, raw: decode_history(key, unpack(raw)))
+        early = registers(EARLY, read_early_data)
         state = State(
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
@@ -298,7 +299,8 @@ class Document:
             grants=dict(registers(OPERATORS, read_grant)),
             malformed=malformed + len(self._decoded.unreadable),
             format=format,
-            early_claims=frozenset(claim for claims in registers(EARLY, read_early_claims) for claim in claims),
+            early_claims=frozenset(claim for claims, _ in early for claim in claims),
+            early_slots=frozenset(slot for _, slots in early for slot in slots),
             void_lamport=max((lamport_in(raw) for raw in self._void_promises(facts)), default=0),
         )
         return state, facts

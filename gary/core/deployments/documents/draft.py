@@ -145,8 +145,9 @@ class Draft:
         """Record that the document may use ``format`` from now on."""
         self._writes[FORMATS, self._node] = pack(format)
 
-    def record_early_claims(self, claims: Sequence[Claim]) -> None:
-        self._writes[EARLY, self._node] = pack([[claim.lamport, claim.node] for claim in claims])
+    def record_early_data(self, claims: Sequence[Claim], slots: Sequence[Slot]) -> None:
+        listed = [[claim.lamport, claim.node] for claim in claims]
+        self._writes[EARLY, self._node] = pack([listed, [[self._instance, slot] for slot in slots]])
 
     def invalidate_promises(self) -> None:
         """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""

@@ -165,8 +165,13 @@ def read_format(key: str, raw: bytes) -> int:
     return format
 
 
-def read_early_claims(key: str, raw: bytes) -> tuple[Claim, ...]:
-    return tuple(Claim(_count(lamport), _node(node)) for lamport, node, *_ in unpack(raw))
+def read_early_data(key: str, raw: bytes) -> tuple[tuple[Claim, ...], tuple[tuple[str, Slot], ...]]:
+    """Return one node's part of ``State.early_claims`` and of ``State.early_slots``."""
+    claims, slots, *_ = unpack(raw)
+    return (
+        tuple(Claim(_count(lamport), _node(node)) for lamport, node, *_ in claims),
+        tuple((str(instance), _slot(str(slot))) for instance, slot, *_ in slots),
+    )
 
 
 def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:

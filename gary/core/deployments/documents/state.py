@@ -261,6 +261,8 @@ class State:
     adjustments: tuple[Adjustment, ...] = ()
     early_claims: frozenset[Claim] = frozenset()
     """The claims to slots with data that were made in format 1, when containers started without a home record."""
+    early_slots: frozenset[tuple[str, Slot]] = frozenset()
+    """The slots that may have written data in format 1, each with its instance."""
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:

@@ -8,10 +8,12 @@ from gary.core.deployments.documents.state import MemberRole, State
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_groups, stored_sources
 from gary.core.deployments.volumes.data_moves import stopping_moves
+from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.volume_locations import Location, overlaps
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec import Service
 from gary.spec.caches import has_only_anonymous_data
+from gary.text.shell_commands import shell_command
 
 
 def missing_data(
@@ -43,6 +45,10 @@ def misplaced_data(
     may_be_old = not needed or any(claim.since < state.first_clock for claim in needed)
     if may_be_old and (awaited := _awaited_report(here, id, state)):
         return awaited
+    if _has_unrecorded_data(state, slot):
+        cause = "it was stopped before Gary recorded where data is; find its host with 'gary volumes', and run"
+        release = shell_command("gary release {}/{} --to HOST", state.name, slot)
+        return MissingContent(f"{cause}: {release}", is_failing=True)
     if _is_in_other_store(state, here.node, slot, names):
         return MissingContent("waiting until data is moved out of replicated storage")
     moving = (state.recorded_homes.get(each) for move in stopping_moves(state, here.node) for each in move.slots)
@@ -53,6 +59,12 @@ def misplaced_data(
         hint = "deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
         return MissingContent(f"its data is on several hosts ({described(needed, name_of)}); {hint}", is_failing=True)
     return None if nodes <= {here.node} else MissingContent(f"its data is elsewhere ({described(needed, name_of)})")
+
+
+def _has_unrecorded_data(state: State, slot: Slot) -> bool:
+    """Whether the slot may have run in format 1, on a host that nothing in the document names."""
+    is_early = any((instance, slot) in state.early_slots for instance in state.instances)
+    return is_early and state.has_data(slot) and slot not in state.latest_moves and not home_of(state, slot)
 
 
 def _may_have_adopted_data(state: State, slot: Slot, service: Service) -> bool:
