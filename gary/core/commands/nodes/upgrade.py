@@ -10,6 +10,7 @@ from gary.core.nodes.cluster import Cluster
 from gary.model import formats
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
+from gary.model.versions import version_numbers
 from gossip import Member, Status, Swim
 
 OLDER_LISTED_MAX = 8
@@ -36,9 +37,9 @@ def _progress(here: CommandedNode) -> Json:
     latest = max(reads.values())
     nodes = [_describe(here, member, reads[member.node]) for member in here.swim.members() if member.node in reads]
     # Several versions may read the same format.
-    newest = max(_parse_version(node["version"]) for node in nodes)
+    newest = max(version_numbers(node["version"]) for node in nodes)
     for node in nodes:
-        node["is_upgraded"] = node["format"] == latest and _parse_version(node["version"]) in ((), newest)
+        node["is_upgraded"] = node["format"] == latest and version_numbers(node["version"]) in ((), newest)
     nodes.sort(key=lambda node: (node["name"], node["node"]))
     return {
         "settled": formats.FLOOR,
@@ -65,12 +66,6 @@ def formats_by_node(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
     """Return the newest data format version that each node can read, including this node. 0 means unknown."""
     there = (member.node for member in swim.members() if member.status is not Status.LEFT)
     return {node: cluster.reads(node) for node in there if node not in cluster.expelled}
-
-
-def _parse_version(version: str) -> tuple[int, ...]:
-    """Parse a version such as ``0.10.1`` into ``(0, 10, 1)``. Any other form gives ``()``, which is not compared."""
-    parts = version.split(".")
-    return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
 def _describe_version(node: Json) -> str:

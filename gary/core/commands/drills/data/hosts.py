@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from gary.core.backups.planning import coordinator
 from gary.core.commands.backup_choice import backup_settings
 from gary.core.commands.drills.data.capacity import measure_memory
@@ -17,6 +15,7 @@ from gary.core.deployments.volumes.data_places import data_on
 from gary.core.images.artifacts import variant_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
+from gary.model.versions import release_of
 from gary.spec.host_data import host_path_of, is_within, written_data
 from gary.spec.repositories import Backend, backend_of
 
@@ -86,13 +85,9 @@ def _obstacle(here: CommandedNode, state: State, node: NodeId) -> str:
         return "accepts no new replicas"
     if here.networks.lacking([node]):
         return "has no private networks, which isolate a drill"
-    if profile is not None and _release(profile.version) < _release(here.advertising.profile().version):
+    if profile is not None and release_of(profile.version) < release_of(here.advertising.profile().version):
         return f"runs the older Gary {profile.version}"
     for service in state.services.values():
         if service.pin is not None and variant_for(service.pin, service.platform, room.abilities) is None:
             return f"has another platform than the image of {service.name}"
     return ""
-
-
-def _release(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)[:2]]
