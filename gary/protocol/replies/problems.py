@@ -1,0 +1,14 @@
+"""A problem of an application or a host, as ``gary ps``, ``status`` and ``nodes`` report it."""
+
+from typing import NotRequired, TypedDict
+
+
+class ProblemRow(TypedDict):
+    """``code`` is a ``ProblemCode`` or the name of a host fault. ``node`` is None if no single host is the cause."""
+
+    node: str | None
+    node_name: str | None
+    code: str
+    cause: str
+    fix: str
+    title: NotRequired[str]

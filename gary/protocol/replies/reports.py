@@ -1,0 +1,56 @@
+"""What one member tells another about its own part of a deployment. The status is built from these reports."""
+
+from typing import Any, NotRequired, TypedDict
+
+
+class PortRow(TypedDict):
+    container_port: int
+    protocol: str
+    host_ip: str
+    host_port: int
+
+
+class ReportedContainer(TypedDict):
+    slot: str
+    id: str
+    state: str
+    restarts: int
+    ports: list[PortRow]
+
+
+class FailureSummary(TypedDict):
+    """A failed container whose output is saved. ``generation`` is missing if the document no longer has it."""
+
+    slot: str
+    generation: NotRequired[int]
+    at: float
+    reason: str
+    check_output: str
+
+
+class ReplicaNetwork(TypedDict):
+    name: str
+    address: str
+    shared: bool
+
+
+class ReportedReplica(TypedDict):
+    """``exposed`` has ports such as ``80/tcp``."""
+
+    slot: str
+    host_network: bool
+    networks: list[ReplicaNetwork]
+    exposed: list[str]
+    ports: list[PortRow]
+
+
+class ReportedContent(TypedDict):
+    """One variant of an image, or one large file."""
+
+    held: bool
+    stored_bytes: int
+    reason: str
+    engine_id: NotRequired[str]
+
+
+ReportReply = dict[str, Any]
