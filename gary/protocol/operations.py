@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from gary.protocol.replies import (
         access,
         backups,
-        common,
         containers,
         deploy,
         diagnostics,
@@ -41,8 +40,11 @@ if TYPE_CHECKING:
         networks,
         nodes,
         notifications,
+        placement,
         replication,
+        reports,
         routing,
+        status,
         volumes,
     )
 
@@ -326,23 +328,25 @@ SHARE_NOTICES: Operation[notifications.ShareNoticesReply] = Operation(
 
 # The state of deployments
 
-PS: Operation[common.Fields] = Operation(
+PS: Operation[status.PsReply] = Operation(
     "ps",
     {_SOCKET: "status.status:ps", _NO_KEY: "access.key_socket:ps"},
     "GET /v1/deployments",
     traits=Trait.REPORTS_HEALTH | _ON_FULL_DISK,
 )
-SUMMARY: Operation[common.Fields] = Operation(
+SUMMARY: Operation[status.SummaryReply] = Operation(
     "summary", {DEPLOYMENT_KEYS: "status.status:summary"}, traits=_ON_NETWORKS
 )
-STATUS: Operation[common.Fields] = Operation("status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH)
-PROMISES: Operation[common.Fields] = Operation(
+STATUS: Operation[status.StatusReply] = Operation(
+    "status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH
+)
+PROMISES: Operation[status.PromisesReply] = Operation(
     "promises", {_VIEW: "status.status:promises"}, f"{_GET}/promises", traits=_HEALTH
 )
-ENDPOINTS: Operation[common.Fields] = Operation(
+ENDPOINTS: Operation[status.EndpointsReply] = Operation(
     "endpoints", {_VIEW: "status.status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH
 )
-REPORT: Operation[common.Fields] = Operation(
+REPORT: Operation[reports.ReportReply] = Operation(
     "report", {_MEMBER: "status.status:report"}, "", _SIZES, _BRIEF, Field("replicas", flag, False)
 )
 HOLDERS: Operation[routing.HoldersReply] = Operation(
@@ -351,7 +355,7 @@ HOLDERS: Operation[routing.HoldersReply] = Operation(
     f"{_GET}/holders",
     traits=_MAY_BE_NEW | _ON_FULL_DISK,
 )
-PLACEMENT: Operation[common.Fields] = Operation(
+PLACEMENT: Operation[placement.PlacementReply] = Operation(
     "placement", {_VIEW: "status.placement_facts:placement_facts"}, f"{_GET}/placement"
 )
 HISTORY: Operation[deploy.HistoryReply] = Operation("history", {_VIEW: "deploy.history:generations"}, f"{_GET}/history")
