@@ -23,7 +23,10 @@ FIRST_QUESTIONS: dict[str, Any] = {
     "placement": CommandError(ErrorCode.UNAVAILABLE, "no member has answered"),
 }
 """Default responses to the requests that the CLI sends around a command about a deployment."""
-EMPTY_CLUSTER: dict[str, object] = {"ps": {"deployments": []}, "nodes": {"nodes": []}}
+EMPTY_CLUSTER: dict[str, object] = {
+    "ps": {"deployments": [], "elsewhere": [], "unanswered": []},
+    "nodes": {"nodes": []},
+}
 """Responses to the two requests with which ``gary drain`` and ``gary leave`` begin."""
 
 

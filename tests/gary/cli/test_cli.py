@@ -64,7 +64,7 @@ ANSWERS: dict[str, dict[str, object]] = {
     },
     "ps": {
         "deployments": [
-            {"name": "shop", "id": "0", "generation": "g1", "services": ["web"], "wanted": 2, "healthy": 1}
+            {"name": "shop", "id": "0", "generation": 1, "services": ["web"], "wanted": 2, "healthy": 1}
             | {"state": "degraded", "members": ["node-a"]},
         ],
         "unanswered": ["1"],
@@ -82,7 +82,7 @@ ANSWERS: dict[str, dict[str, object]] = {
     ),
     "promises": {
         "promises": [
-            {"slot": "web/1", "node": "a" * 32, "node_name": "node-a", "state": "healthy", "generation": "g1"}
+            {"slot": "web/1", "node": "a" * 32, "node_name": "node-a", "state": "healthy", "generation": 1}
             | {"claim": "7", "reason": "", "assessments": {"node-b": "kept", "node-c": "unknown"}},
         ]
     },
@@ -559,7 +559,7 @@ def test_leave_prints_its_progress_and_fails_if_the_stream_ends_early(
 
 
 def test_waiting_continues_while_there_is_progress_and_stops_after_a_stall() -> None:
-    watch = DeployWatch("g1", 300.0, 0.0)
+    watch = DeployWatch(1, 300.0, 0.0)
     pulling = a_status("converging", a_slot("web/1", "starting"))
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
     assert watch.judge(None, 1.0) is Progress.GOING_ON
@@ -570,9 +570,9 @@ def test_waiting_continues_while_there_is_progress_and_stops_after_a_stall() -> 
 
 
 def test_waiting_ends_at_the_timeout_or_when_the_requested_generation_converges() -> None:
-    watch = DeployWatch("g2", 10.0, 0.0)
+    watch = DeployWatch(2, 10.0, 0.0)
     assert watch.judge(WHOLE, 1.0) is Progress.GOING_ON
-    assert watch.judge(WHOLE | {"generation": "g2"}, 2.0) is Progress.WHOLE
+    assert watch.judge(WHOLE | {"generation": 2}, 2.0) is Progress.WHOLE
     assert watch.judge(a_status("converging", a_slot("web/1", "starting")), 10.0) is Progress.LATE
 
 
@@ -596,13 +596,13 @@ def _wait(*answers: object, timeout_s: float = 60.0) -> Mapping[str, Any]:
         now[0] += seconds
 
     client: Any = _FakeClient(*answers)
-    return wait_until_converged(client, "shop", "g1", timeout_s, clock=lambda: now[0], sleep=sleep)
+    return wait_until_converged(client, "shop", 1, timeout_s, clock=lambda: now[0], sleep=sleep)
 
 
 def test_a_deploy_polls_often_at_first_and_less_often_later() -> None:
     pauses: list[float] = []
     client: Any = _FakeClient(*[a_status("converging", a_slot("web/1", "starting"))] * 150, WHOLE)
-    wait_until_converged(client, "shop", "g1", 60.0, clock=lambda: sum(pauses), sleep=pauses.append)
+    wait_until_converged(client, "shop", 1, 60.0, clock=lambda: sum(pauses), sleep=pauses.append)
     assert pauses == sorted(pauses)
     assert (pauses[0], pauses[-1]) == (0.1, 0.2)
 

@@ -221,7 +221,7 @@ def test_waiting_for_image_copies_continues_during_transfers_and_stops_on_a_last
         client, clock = Client(agent.socket_path, operator_key), itertools.count().__next__
         wait_for_copies(client, DEPLOYED, 1000, clock=clock, sleep=lambda _: None)
 
-    wait(WHOLE | {"generation": "g0"}, *[held_by("a")] * 20, held_by("a", "b"))
+    wait(WHOLE | {"generation": 0}, *[held_by("a")] * 20, held_by("a", "b"))
     assert len(commands.given) == 22
     with pytest.raises(NotConverged, match=r"after \d\d s.\n  image nginx: 1 of 2 copies: b: the disk is full"):
         wait(held_by("a", reason="b: the disk is full"))
@@ -230,7 +230,7 @@ def test_waiting_for_image_copies_continues_during_transfers_and_stops_on_a_last
 @pytest.mark.parametrize("content", ["image nginx", "path site"])
 def test_an_update_that_waits_for_its_image_is_not_stuck(content: str) -> None:
     slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {content}")
-    watch = DeployWatch("g1", 300, 0)
+    watch = DeployWatch(1, 300, 0)
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 
 
