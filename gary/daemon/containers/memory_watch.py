@@ -34,7 +34,7 @@ class MemoryWatch:
     def __init__(self, runtimes: Mapping[str, ContainerRuntime]) -> None:
         self._runtimes = runtimes
         self._is_due = asyncio.Event()
-        self._was_delayed = False
+        self._was_delayed = self._was_falling = False
         self._original_scores: dict[str, int] = {}
         self._host: HostMemory | None = None
         self._reading = -math.inf, 0
@@ -60,14 +60,17 @@ class MemoryWatch:
             self._host = None
             self.check()  # That finds the limit again, or logs the error.
             return False
-        return is_running_out(before, self._reading[1], now - read_at)
+        is_falling = is_running_out(before, self._reading[1], now - read_at)
+        self._was_falling |= is_falling
+        return is_falling
 
     async def run(self, report: Callable[[MemorySample | None], None], overloaded: Callable[[Overload], None]) -> None:
         """Report a sample now and after each ``check``, or None if the host cannot be measured."""
         has_failed, before = False, None
         while any(isinstance(runtime, LocalRuntime) for runtime in self._runtimes.values()):
             self._is_due.clear()
-            was_delayed, self._was_delayed = self._was_delayed, False
+            was_delayed, was_falling = self._was_delayed, self._was_falling
+            self._was_delayed = self._was_falling = False
             try:
                 raised, pids = set(self._original_scores), await self._pids()
                 for id in raised - pids.keys():
@@ -78,7 +81,7 @@ class MemoryWatch:
                 if not has_failed:
                     _log.warning("cannot measure the host's memory, so only reservations count: %s", error)
             else:
-                if pressure.is_exhausted_since(before or pressure, was_delayed=was_delayed):
+                if pressure.is_exhausted_since(before or pressure, was_delayed=was_delayed, was_falling=was_falling):
                     overloaded(Overload.OUT_OF_MEMORY)
                 before = pressure
             has_failed = sample is None

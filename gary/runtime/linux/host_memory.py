@@ -48,6 +48,7 @@ class MemoryPressure:
 
     ``limit_hits``: how often a cgroup within the host ran out of memory, which only cgroup v2 counts. With v1,
     ``cache_share`` has to explain a kill instead: the kernel drops the host's cache before it kills for the host.
+    The cache returns within seconds, so other signs of a shortage count too.
     """
 
     available_share: float
@@ -56,10 +57,13 @@ class MemoryPressure:
     limit_hits: int = 0
     cache_share: float = 0.0
 
-    def is_exhausted_since(self, before: MemoryPressure, *, was_delayed: bool = False) -> bool:
-        """``was_delayed``: the agent's timers have fired late since ``before``."""
+    def is_exhausted_since(
+        self, before: MemoryPressure, *, was_delayed: bool = False, was_falling: bool = False
+    ) -> bool:
+        """``was_delayed``: timers have fired late since ``before``. ``was_falling``: ``is_running_out`` was true."""
         own_kills = max(0, self.limit_hits - before.limit_hits)
-        has_killed = self.kills - before.kills > own_kills and self.cache_share < THRASHING_SHARE
+        was_short = was_delayed or was_falling or min(before.cache_share, self.cache_share) < THRASHING_SHARE
+        has_killed = self.kills - before.kills > own_kills and was_short
         has_suffered = has_killed or (was_delayed and self.available_share < THRASHING_SHARE)
         return (has_suffered and self.reclaims > before.reclaims) or self.available_share < AVAILABLE_SHARE_MIN
 

@@ -111,3 +111,12 @@ def test_a_kill_is_not_the_hosts_with_cgroup_v1_if_it_has_kept_its_cache(
 
     before = sample(0)
     assert sample(1).is_exhausted_since(before) is is_exhausted
+
+
+@pytest.mark.parametrize(
+    ("earlier_cache", "signs"), [(0.02, {}), (0.45, {"was_delayed": True}), (0.45, {"was_falling": True})]
+)
+def test_a_kill_is_the_hosts_with_cgroup_v1_if_the_cache_has_returned_after_a_shortage(earlier_cache, signs) -> None:
+    before = MemoryPressure(0.5, kills=0, reclaims=0, cache_share=earlier_cache)
+    assert MemoryPressure(0.5, kills=1, reclaims=1, cache_share=0.45).is_exhausted_since(before, **signs)
+    assert not MemoryPressure(0.5, kills=0, reclaims=1, cache_share=0.45).is_exhausted_since(before, **signs)
