@@ -25,17 +25,32 @@ def mapped_paths() -> set[str]:
     return paths
 
 
-def test_the_map_lists_every_package() -> None:
-    packages = {f"{file.parent.relative_to(REPOSITORY)}/" for file in REPOSITORY.glob("gary/*/**/__init__.py")}
-    assert "gary/core/" in packages
-    assert sorted(packages - mapped_paths()) == []
+def _packages(pattern: str) -> set[str]:
+    return {f"{file.parent.relative_to(REPOSITORY)}/" for file in REPOSITORY.glob(f"{pattern}/__init__.py")}
 
 
-def test_the_map_lists_every_module_directly_in_the_core() -> None:
-    modules = {str(file.relative_to(REPOSITORY)) for file in REPOSITORY.glob("gary/core/*.py")}
-    assert sorted(modules - mapped_paths()) == ["gary/core/__init__.py"]
+def _subjects() -> set[str]:
+    return {path for path in mapped_paths() if "/" not in path}
+
+
+def test_the_map_lists_every_package_of_the_top_level() -> None:
+    assert "gary/core/" in _packages("gary/*")
+    assert sorted(_packages("gary/*") - mapped_paths()) == []
+
+
+def test_each_folder_of_the_commands_and_of_a_deployment_is_a_subject_or_in_the_map() -> None:
+    folders = (_packages("gary/core/commands/*") | _packages("gary/core/deployments/*")) - mapped_paths()
+    assert {Path(folder).name for folder in folders} - _subjects() == {"replies"}
+
+
+def test_each_subject_is_in_several_layers() -> None:
+    assert [subject for subject in _subjects() if len(_packages(f"gary/**/{subject}")) < 2] == []
+
+
+def test_each_package_says_what_belongs_in_it() -> None:
+    assert [folder for folder in _packages("gary/**") if not (REPOSITORY / folder / "__init__.py").read_text()] == []
 
 
 def test_every_path_in_the_map_exists() -> None:
-    files = {f"{path}__init__.py" if path.endswith("/") else path for path in mapped_paths()}
+    files = {f"{path}__init__.py" if path.endswith("/") else path for path in mapped_paths() - _subjects()}
     assert sorted(file for file in files if not (REPOSITORY / file).is_file()) == []

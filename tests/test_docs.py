@@ -285,11 +285,11 @@ def _metrics_in_the_reference() -> set[str]:
 @pytest.mark.long
 def test_metrics_in_the_reference_are_counted_somewhere() -> None:
     sources = {
-        "gossip": ("gossip/*.py",),
+        "gossip": ("gossip/**/*.py",),
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
         "agent": ("gary/core/**/*.py", "gary/daemon/daemon.py"),
         "node": ("gary/core/agent.py", "gary/core/commands/problem_json.py"),
-        "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
+        "content": ("gary/transfer/**/*.py", "gary/daemon/**/*.py"),
         "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),
         "sockets": ("gary/network/cluster_socket/http_server.py",),

@@ -1,0 +1,1 @@
+"""The agent's logic, without IO. Start at ``agent``."""
