@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary.cli.connection.client import Answer
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, split_service
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
@@ -42,7 +43,7 @@ def promote(
 
     (app, slot), agent = split_service(name), client(context)
     with progress_message(f"looking for copies of {app}/{slot}"):
-        state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
+        state: Answer = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
     if not as_json:
         print_stdout(*promotion_lines(app, state))
     if warning := state.get("warning"):

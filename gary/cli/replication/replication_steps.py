@@ -65,7 +65,7 @@ def restore_snapshot(
     agent: Client, app: str, slot: str, id: str, wait_s: float | None, *, is_dry_run: bool, asks: bool, as_json: bool
 ) -> None:
     """Take ``slot`` back to the snapshot ``id``. Without ``wait_s``, return once that has begun."""
-    state = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, dry_run=True)
+    state: Answer = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, dry_run=True)
     what = f"{slots_of(state)} of {app}"
     if not as_json:
         print_stdout(f"{what}: {snapshot_phrase(as_mapping(state.get('snapshot')))}")

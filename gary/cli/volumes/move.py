@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Client
+from gary.cli.connection.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Yes, client, split_service
 from gary.cli.subcommands import subcommand
@@ -81,7 +81,7 @@ def _cancel(agent: Client, app: str, slot: str, *, is_forced: bool, waits: bool,
     from gary.cli.volumes.move_output import slots_of, step_line
     from gary.cli.volumes.move_steps import follow_move
 
-    state = agent.call(ops.CANCEL_MOVE, app=app, slot=slot, force=is_forced)
+    state: Answer = agent.call(ops.CANCEL_MOVE, app=app, slot=slot, force=is_forced)
     if waits:
         state = follow_move(agent, app, state, is_quiet=as_json)
     if state.get("step") == "done":

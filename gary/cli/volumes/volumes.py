@@ -38,8 +38,7 @@ def volumes(
     The name of replicated data has the form APP@ID. Removing it also deletes its snapshots on this host.
     """
     if remove is not None:
-        answer = client(context).call(ops.REMOVE_VOLUME, volume=remove)
-        print_result(answer, f"removed {remove}", as_json=as_json)
+        print_result(client(context).call(ops.REMOVE_VOLUME, volume=remove), f"removed {remove}", as_json=as_json)
         return
     with progress_message("listing volumes"):
         answer = client(context).call(ops.VOLUMES, sizes=sizes)
@@ -51,5 +50,5 @@ def volumes(
     show(volumes_table(answer))
     for runtime, reason in answer.get("failures", {}).items():
         print_stderr(f"cannot list the volumes of the {runtime} engine: {reason}")
-    if reason := answer.get("stores_failure"):
-        print_stderr(f"cannot list the replicated data: {reason}")
+    if failure := answer.get("stores_failure"):
+        print_stderr(f"cannot list the replicated data: {failure}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, SnapshotRole
@@ -13,7 +13,7 @@ from gary.core.backups.checking import check_repository, damage_message, is_chec
 from gary.core.backups.coverage import left_out, stopped_slots_with_data, unsaved_services
 from gary.core.backups.creation import create_repository
 from gary.core.backups.job import Job
-from gary.core.backups.node_interface import POLL_S, BackupNode, Json
+from gary.core.backups.node_interface import POLL_S, BackupNode
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.deployments.backups.backup_history import last_record, repository_hash
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
@@ -41,6 +41,9 @@ from gary.spec.repositories import Backend
 from gary.spec.stops import started
 from gary.transfer.base import Content, Image, Source
 from gary.transfer.images.image_identity import variant_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import BackupReply, BackupSlotsReply, PartRow, RunBackupReply, StoppedSlot
 
 DURATION_S_MAX = 24 * 3600.0
 """A dump or a backend that hangs must not prevent all later backups."""
@@ -99,7 +102,7 @@ class BackupRun:
         self._is_opened = last is not None and last.is_opened
         self._manifest: Manifest | None = None
         self._size_bytes = 0
-        self._stopped: list[Json] = []
+        self._stopped: list[StoppedSlot] = []
         self._removed = 0
         self._warning = ""
         self._slot_warnings: list[str] = []
@@ -125,13 +128,13 @@ class BackupRun:
 
         self.job.start(self._run(), record)
 
-    def report(self) -> Json:
+    def report(self) -> RunBackupReply:
         """Return the response to ``run_backup``: the current ``step``, the ``failure``, or the ``result``."""
         if self.job.is_running:
             return {"id": self.name.id, "step": self.job.progress()}
         if self._manifest is None or self.job.failure:
             return {"id": self.name.id, "failure": self.job.failure}
-        result = {
+        result: BackupReply = {
             "name": self.name.application,
             "id": self.name.id,
             "started_at": self._date_s,
@@ -224,13 +227,13 @@ class BackupRun:
                 self.job.notify(node, ops.BACKUP_SLOTS, {**common, "cancel": True})
             raise
 
-    def _take(self, node: NodeId, response: Mapping[str, Any]) -> tuple[BackupPart, ...]:
-        match response:
-            case {"parts": parts, "stopped": [*slots], "stopped_s": float(stopped_s), "warnings": [*warnings]}:
+    def _take(self, node: NodeId, response: BackupSlotsReply) -> tuple[BackupPart, ...]:
+        match response.get("stopped"), response.get("stopped_s"), response.get("warnings"):
+            case [*slots], float(stopped_s), [*warnings]:
                 self._stopped += [{"slot": str(slot), "seconds": round(stopped_s, 1)} for slot in slots]
                 self._slot_warnings += map(str, warnings)
                 try:
-                    saved = list_of(part_from_json)(parts, "parts")
+                    saved = list_of(part_from_json)(response["parts"], "parts")
                 except SpecError as error:
                     raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
                 dumps = [part.name for part in saved if part.kind is PartKind.DUMP]
@@ -313,5 +316,5 @@ class BackupRun:
             deployment.write(draft, here.clock.now)
 
 
-def describe_part(part: BackupPart) -> Json:
+def describe_part(part: BackupPart) -> PartRow:
     return {"kind": part.kind.value, "name": part.name, "slots": list(part.slots), "size_bytes": part.size_bytes}

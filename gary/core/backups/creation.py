@@ -7,6 +7,7 @@ lowest IDs, in that order. There is one lock for all repositories, so those node
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
@@ -15,6 +16,9 @@ from gary.core.tasks import TaskFailed
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import LockRepositoryCreationReply
 
 GRANTORS = 3
 """A node forgets the lock when it restarts. One that remembers it is enough."""
@@ -30,7 +34,7 @@ class CreationLock:
         self._job = ""
         self._until = 0.0
 
-    def answer(self, arguments: Json, now: float) -> Json:
+    def answer(self, arguments: Json, now: float) -> LockRepositoryCreationReply:
         """Grant or renew the lock for ``job``, unless another job has it. With ``release``, end it."""
         job = str(arguments.get("job"))
         if job != self._job and now < self._until:

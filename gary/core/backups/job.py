@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from gary.core.backups.node_interface import Json
 from gary.core.backups.planning import repository_of
@@ -19,6 +19,7 @@ from gary.protocol.operations import Operation
 from gary.spec import Backup
 
 ID_SIZE_BYTES = 8
+R = TypeVar("R")
 
 
 class JobNode(Protocol):
@@ -79,7 +80,7 @@ class Job:
         """Raises ``TaskFailed`` if the secret of ``backup`` is invalid."""
         return Access(self.id, deployment.id, deployment.name, repository_of(backup))
 
-    async def request(self, node: NodeId, operation: Operation, arguments: Json) -> Json:
+    async def request(self, node: NodeId, operation: Operation[R], arguments: Json) -> R:
         """Request ``operation`` from ``node``, which may be this one. Raises ``TaskFailed``."""
         try:
             return await self.tasks.call(node, operation, arguments, REQUEST_TIMEOUT_S)

@@ -9,12 +9,13 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.backups.catalog import BackupName, SnapshotRole, path_of
 from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.backups.dumps import confidential_values, small_dumps
 from gary.core.backups.job import Job
-from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
+from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.deployments.backups.backup_history import backup_of
@@ -32,6 +33,9 @@ from gary.runtime.base import ContainerState
 from gary.spec import Backup, BackupPart, PartKind
 from gary.spec.codec import part_to_json
 from gary.volumes.replication.snapshots import HeldSnapshot
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import BackupSlotsReply
 
 ONE_OFF_POLL_S = 1.0
 ABANDONED_S = 30.0
@@ -61,16 +65,20 @@ class SlotBackup:
         self.job.start(self._run(), lambda: here.moves.look_soon(deployment.id))
         self._watch(here.clock.now)
 
-    def report(self) -> Json:
+    def report(self) -> BackupSlotsReply:
         """Return the response to ``backup_slots``: the current ``step``, the ``failure``, or the saved ``parts``."""
         self._asked_at = self._node.clock.now
         if self.job.is_running:
             return {"step": self.job.progress()}
         if self.job.failure:
             return {"failure": self.job.failure}
-        parts = list(map(part_to_json, self._parts))
-        small = {"small_dumps": list(self._small_dumps), "warnings": list(self._small_dumps.values())}
-        return {"parts": parts, "stopped": self._stopped, "stopped_s": self._stopped_s, **small}
+        return {
+            "parts": list(map(part_to_json, self._parts)),
+            "stopped": self._stopped,
+            "stopped_s": self._stopped_s,
+            "small_dumps": list(self._small_dumps),
+            "warnings": list(self._small_dumps.values()),
+        }
 
     def check(self) -> None:
         """Abort if the document no longer allows this work."""

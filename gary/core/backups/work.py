@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.backups.catalog import BackupName
@@ -24,6 +25,9 @@ from gary.core.deployments.scheduling.assignment import current_assignments, is_
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import BackupSlotsReply, RunBackupReply
 
 
 class BackupWork:
@@ -137,7 +141,7 @@ class BackupWork:
 
     # Requests from members, including this node. Each is repeated until the work has ended.
 
-    def run_backup(self, backup: Backup, arguments: Json) -> Json:
+    def run_backup(self, backup: Backup, arguments: Json) -> RunBackupReply:
         """Report on the backup with the given ``id``. Without one, begin a backup unless one is running."""
         run = self.run
         if "id" in arguments:
@@ -152,7 +156,7 @@ class BackupWork:
         run.is_manual = True
         return run.report()
 
-    def save_slots(self, arguments: Json) -> Json:
+    def save_slots(self, arguments: Json) -> BackupSlotsReply:
         """Report on this node's share of the backup ``id``. With ``slots``, begin it. With ``cancel``, abort it."""
         if self.slots is None or self.slots.name.id != arguments.get("id"):
             if self.slots is not None and self.slots.job.is_running:

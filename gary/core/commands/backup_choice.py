@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.backups import catalog
 from gary.core.backups.catalog import CompleteBackup, Manifest
@@ -11,7 +12,7 @@ from gary.core.backups.job import Job
 from gary.core.backups.lineage import default_backup, newest_of_each_cluster
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.doctor.findings import format_duration
 from gary.core.commands.node_interface import CommandedNode
@@ -26,6 +27,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.repositories import Backend, backend_of
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import BackupRow, JobStep
 
 
 async def read_backup(
@@ -47,13 +51,13 @@ def backups_of(application: str, snapshots: Sequence[ResticSnapshot]) -> list[Co
 
 
 @contextlib.contextmanager
-def reporting(command: Command, job: Job, failure: str, hint: str = "") -> Iterator[None]:
+def reporting(command: Command[JobStep], job: Job, failure: str, hint: str = "") -> Iterator[None]:
     """Run ``job`` in the block, and stream its ``progress``. ``failure`` begins an error message."""
 
     async def report(shown: str) -> None:
         while True:
             if (progress := job.progress()) != shown:
-                command.responder.item({"progress": (shown := progress)})
+                command.send({"progress": (shown := progress)})
             await job.tasks.sleep(POLL_S)
 
     command.responder.item({})
@@ -88,7 +92,7 @@ def check_reachable(here: CommandedNode, backup: Backup, deployment: Deployment 
         raise CommandError(ErrorCode.ELSEWHERE, message, "run the command there", found)
 
 
-def describe_backup(here: CommandedNode, backup: CompleteBackup) -> Json:
+def describe_backup(here: CommandedNode, backup: CompleteBackup) -> BackupRow:
     name = backup.name
     return {
         "id": name.id,
@@ -103,7 +107,7 @@ def describe_backup(here: CommandedNode, backup: CompleteBackup) -> Json:
 def summarize_backups(here: CommandedNode, backups: Iterable[CompleteBackup]) -> str:
     """Return what an operator needs to tell a few backups apart, for a message."""
 
-    def summarize(row: Json) -> str:
+    def summarize(row: BackupRow) -> str:
         cluster = "this cluster" if row["is_from_this_cluster"] else "another cluster"
         return f"{row['id']} ({cluster}, {format_duration(row['age_s'])} old, {shown_size(row['size_bytes'])})"
 

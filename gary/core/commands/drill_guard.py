@@ -11,11 +11,12 @@ from gary.core.deployments.documents.state import State
 from gary.core.drills.isolation import Isolated, isolate
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.spec import Spec, SpecError
 from gary.spec.drills import Drill
 from gary.text.shell_commands import shell_command
 
-_REFUSED = {
+_REFUSED: dict[Operation, str] = {
     **dict.fromkeys((ops.BACKUP, ops.BACKUPS, ops.READ_BACKUP, ops.RESTORE), "has no backups"),
     **dict.fromkeys((ops.MOVE, ops.RELEASE), "stays on its host"),
     **dict.fromkeys((ops.GRANT, ops.GRANT_ROLE), "only the admins of that application can use it"),

@@ -1,17 +1,152 @@
-"""The replies about volumes."""
+"""Replies about the data on hosts: volumes, moves, releases and accepted problems."""
 
-from typing import Any
+from typing import Literal, NotRequired, TypedDict
 
-VolumesReply = dict[str, Any]
-RemoveVolumeReply = dict[str, Any]
-ReleaseReply = dict[str, Any]
-AcceptReply = dict[str, Any]
-AcceptFindingsReply = dict[str, Any]
-MovesReply = dict[str, Any]
-MoveReply = dict[str, Any]
-CancelMoveReply = dict[str, Any]
-BeginMoveReply = dict[str, Any]
-EndMoveReply = dict[str, Any]
-MoveProgressReply = dict[str, Any]
-DataCapacityReply = dict[str, Any]
-DataTicketReply = dict[str, Any]
+from gary.protocol.replies.common import Fields
+from gary.protocol.replies.replication import OperationState
+
+
+class HostData(TypedDict):
+    """``deployment`` is a name. ``is_newest``: the application continues with this data."""
+
+    name: str
+    deployment: str
+    slot: str
+    size_bytes: int | None
+    is_newest: bool
+
+
+class VolumeRow(HostData):
+    runtime: str
+    target: str
+    anonymous: bool
+    in_use: bool
+    needed_by: list[str]
+
+
+class StoreRow(HostData):
+    """``has_live_data`` and ``snapshots`` are None while the store is not mounted."""
+
+    path: str
+    is_needed: bool
+    is_set_aside: bool
+    has_live_data: bool | None
+    snapshots: int | None
+    image_bytes: int | None
+
+
+class StoreList(TypedDict):
+    stores: list[StoreRow]
+    stores_failure: NotRequired[str]
+
+
+class VolumesReply(StoreList):
+    """``failures``: why each engine has not listed its volumes."""
+
+    volumes: list[VolumeRow]
+    failures: dict[str, str]
+
+
+class RemoveVolumeReply(TypedDict):
+    removed: str
+
+
+# Moves
+
+
+class MovedData(TypedDict):
+    """``volume`` is the engine's name, and empty for a path."""
+
+    kind: str
+    name: str
+    slot: str
+    volume: str
+    size_bytes: int
+
+
+class LeftOutMount(TypedDict):
+    slot: str
+    name: str
+    reason: str
+
+
+class MoveMethod(TypedDict):
+    """A copy of files fills in the required fields, and a move of replicated data the others."""
+
+    copied_bytes: int | None
+    data: list[MovedData]
+    left_out: list[LeftOutMount]
+    set_aside: list[str]
+    is_replicated: NotRequired[bool]
+    kind: NotRequired[str]
+    kept: NotRequired[str | None]
+    has_copy: NotRequired[bool]
+
+
+class MoveRow(OperationState, MoveMethod):
+    size_bytes: int | None
+
+
+class PendingMove(TypedDict):
+    """The data is still being measured, so the client must ask again."""
+
+    step: Literal["planning"]
+    slots: list[str]
+
+
+NeedlessMove = TypedDict("NeedlessMove", {"step": Literal["unchanged"], "slots": list[str], "from": str, "to": str})
+MoveReply = MoveRow | PendingMove | NeedlessMove
+BeginMoveReply = MoveRow | PendingMove
+CancelMoveReply = MoveRow
+EndMoveReply = MoveRow
+
+
+class MovesReply(TypedDict):
+    moves: list[MoveRow]
+
+
+class MoveProgressReply(TypedDict, total=False):
+    """A target's report on the ``move`` that it copies, if there is one."""
+
+    move: str
+    error: str
+    missing: str
+    copied_bytes: int
+
+
+class DataCapacityReply(TypedDict):
+    free_bytes: int
+
+
+DataTicketReply = Fields
+
+
+# Releases and accepted problems
+
+
+class LeftBehind(TypedDict):
+    node: str
+    node_name: str
+    sources: list[str]
+
+
+class ReleaseReply(TypedDict):
+    released: str
+    to: str | None
+    left: list[LeftBehind]
+    notes: NotRequired[list[str]]
+
+
+class AcceptedProblem(TypedDict):
+    code: str
+    cause: str
+
+
+class AcceptReply(TypedDict):
+    slot: str
+    node: str
+    node_name: str
+    accepted: list[AcceptedProblem]
+
+
+AcceptFindingsReply = AcceptReply

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary import spec as specs
 from gary.core.access.trust.hold_texts import HOLD_OVERRIDE, ON_HOLD
@@ -28,7 +29,7 @@ from gary.core.commands.backup_choice import (
     read_manifest,
     reporting,
 )
-from gary.core.commands.command import Command, Json, deployment_name
+from gary.core.commands.command import Command, deployment_name
 from gary.core.commands.deploy.deploy import deploy_spec
 from gary.core.commands.deploy.earlier_specs import check_name_available
 from gary.core.commands.deploy.given_spec import parse_spec, permitted
@@ -49,12 +50,15 @@ from gary.spec.limits import NAME, SNAPSHOT_ID
 from gary.spec.repositories import repository, secret_file
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import BackupReply, BackupsReply, JobStep, ReadBackupReply, RestoreReply
+
 COMMANDS_MAX = 8
 """How many commands may read repositories through this node at once."""
 _GIVEN_SECRET = "backup"
 
 
-async def backup(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def backup(here: CommandedNode, command: Command[JobStep], deployment: Deployment) -> BackupReply:
     """Have the coordinator make a backup, and follow it. It continues if the client disconnects."""
     check_not_expelled(here)
     if here.is_on_hold:
@@ -77,7 +81,9 @@ class Repositories:
     def __init__(self) -> None:
         self._reading = 0
 
-    async def backups(self, here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+    async def backups(
+        self, here: CommandedNode, command: Command[JobStep], granted: Deployment | None = None
+    ) -> BackupsReply:
         """Reply with the application's complete backups, newest first."""
         name, deployment = _application(here, command, granted)
         backup = _settings(here, command, name, deployment)
@@ -87,7 +93,9 @@ class Repositories:
         others = [] if command.is_confined else sorted({item.name.application for item in found} - {name})
         return {"repository": backup.repository, "backups": rows, "other_applications": others}
 
-    async def read(self, here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+    async def read(
+        self, here: CommandedNode, command: Command[JobStep], granted: Deployment | None = None
+    ) -> ReadBackupReply:
         """Reply with the description of a backup, and the ``spec`` that restores it. That includes its secrets."""
         name, deployment = _application(here, command, granted)
         backup = _settings(here, command, name, deployment)
@@ -115,7 +123,9 @@ class Repositories:
             "spec": specs.to_json(spec),
         }
 
-    async def restore(self, here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+    async def restore(
+        self, here: CommandedNode, command: Command[JobStep], granted: Deployment | None = None
+    ) -> RestoreReply:
         """Get the images and files of a spec from ``read_backup`` out of the snapshot ``content``, and deploy it."""
         name, deployment = _application(here, command, granted)
         spec = parse_spec(command, deployment)
@@ -145,7 +155,9 @@ class Repositories:
         return answer
 
     @contextlib.contextmanager
-    def _open(self, here: CommandedNode, command: Command, name: str, backup: Backup, step: str) -> Iterator[Access]:
+    def _open(
+        self, here: CommandedNode, command: Command[JobStep], name: str, backup: Backup, step: str
+    ) -> Iterator[Access]:
         if self._reading >= COMMANDS_MAX:
             raise CommandError(ErrorCode.UNAVAILABLE, "too many commands are reading backups", "try again in a minute")
         job, failure = Job(here), f"{here.settings.name} cannot read the backups of {name}: "

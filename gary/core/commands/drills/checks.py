@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.containers.container_streams import find_replica, running_container
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -17,6 +18,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
 from gary.protocol import operations as ops
 from gary.spec import Spec
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.drills import RunCheckReply
 
 CHECKS_MAX = 16
 _NOTHING = re.compile(r"|null|none|\[\]|\{\}|\(nil\)|\(empty [a-z ]+\)", re.IGNORECASE)
@@ -96,7 +100,7 @@ async def outcome_of(here: CommandedNode, check: Check, deployment: Deployment, 
         return Outcome(error=error.message)
 
 
-async def run(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def run(here: CommandedNode, command: Command, deployment: Deployment) -> RunCheckReply:
     """Run a check in a container on this node."""
     slot, job = command["slot"], Job(here)
     container = running_container(here, deployment, slot)

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from typing import TYPE_CHECKING
 
 from gary.core.backups.drills.removal import ends_with_command, remove_drill
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, held
 from gary.core.commands.drills.checks import parse_checks
 from gary.core.commands.drills.data import hosts, sources
 from gary.core.commands.drills.health import POLL_S, failure_logs
 from gary.core.commands.drills.instance import new_drill
-from gary.core.commands.drills.steps import DrillReport, DrillSteps
+from gary.core.commands.drills.steps import DrillSteps
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled
@@ -25,12 +25,16 @@ from gary.protocol import operations as ops
 from gary.spec.drills import Drill, drill_name
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import JobStep
+    from gary.protocol.replies.drills import DrillReply, DrillReport
+
 REMOVAL_WAIT_S = 120.0
 _FAILURES = (ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT)
 """These errors are the result of a drill. Any other refuses it, and says nothing about the data."""
 
 
-async def route(here: CommandedNode, command: Command, original: Deployment) -> Json:
+async def route(here: CommandedNode, command: Command[JobStep], original: Deployment) -> DrillReply:
     """Stream the drill's ``progress``, and reply with its report."""
     check_is_application(original)
     check_not_expelled(here)
@@ -38,15 +42,15 @@ async def route(here: CommandedNode, command: Command, original: Deployment) -> 
     if (drill := original.state.drill) is not None:
         hint = f"name the application, which is {drill.original}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot drill {drill.name}: it is itself a drill", hint)
-    command.responder.item({"progress": "choosing a host"})
+    command.send({"progress": "choosing a host"})
     await _wait_for_name(here, original.name)
     nodes = await hosts.candidates(here, original, from_backup=bool(command["backup"]))
     return await (run(here, command, original) if here.node in nodes else _forward(here, command, original, nodes[0]))
 
 
-async def _forward(here: CommandedNode, command: Command, original: Deployment, node: NodeId) -> Json:
+async def _forward(here: CommandedNode, command: Command[JobStep], original: Deployment, node: NodeId) -> DrillReply:
     arguments = {field.name: command[field.name] for field in ops.DRILL.fields} | {"deployment": original.id}
-    reply = here.tasks.stream(node, ops.DRILL, arguments, REQUEST_TIMEOUT_S, command.responder.item, lambda: WINDOW)
+    reply = here.tasks.stream(node, ops.DRILL, arguments, REQUEST_TIMEOUT_S, command.send, lambda: WINDOW)
     try:
         return await here.tasks.timeout(reply, command["timeout_s"] + 3 * REMOVAL_WAIT_S)
     except PeerLost as error:
@@ -68,7 +72,7 @@ async def _wait_for_name(here: CommandedNode, application: str) -> None:
         await here.tasks.sleep(POLL_S)
 
 
-async def run(here: CommandedNode, command: Command, original: Deployment) -> Json:
+async def run(here: CommandedNode, command: Command[JobStep], original: Deployment) -> DrillReply:
     """Run a drill on this node. Cancelling it removes the instance."""
     command.responder.item({})
     await _wait_for_name(here, original.name)
@@ -81,19 +85,20 @@ async def run(here: CommandedNode, command: Command, original: Deployment) -> Js
         try:
             await _run_in_time(here, steps, source, command["timeout_s"])
             if (instance := _instance(here, drill)) is not None:
-                report.logs = failure_logs(here, instance) if report.failures else []
-                report.is_kept = not (instance.state.is_removed or ends_with_command(instance.state))
+                logs = failure_logs(here, instance) if report["failures"] else []
+                report["logs"] = [{"slot": each["slot"], "lines": each["lines"]} for each in logs]
+                report["is_kept"] = not (instance.state.is_removed or ends_with_command(instance.state))
             failure = _public_failure(report, has_data=instance is not None and not source.failure)
         finally:
             reporter.cancel()
-            if not report.is_kept and (instance := _instance(here, drill)) and not instance.state.is_removed:
+            if not report["is_kept"] and (instance := _instance(here, drill)) and not instance.state.is_removed:
                 remove_drill(instance, here.clock.now)
                 here.evaluate(instance.id)
     _record(here, original, report, failure)
-    if not report.is_kept and _instance(here, drill) is not None:
-        command.responder.item({"progress": f"removing {drill.name}"})
+    if not report["is_kept"] and _instance(here, drill) is not None:
+        command.send({"progress": f"removing {drill.name}"})
         await _wait_for_removal(here, drill, report)
-    return {"passed": not report.failures, **asdict(report)}
+    return {"passed": not report["failures"], **report}
 
 
 async def _run_in_time(here: CommandedNode, steps: DrillSteps, source: sources.DrillSource, timeout_s: float) -> None:
@@ -103,15 +108,15 @@ async def _run_in_time(here: CommandedNode, steps: DrillSteps, source: sources.D
         if error.code not in _FAILURES:
             raise
         step = f" ({source.job.step})" if error.code is ErrorCode.TIMEOUT else ""
-        steps.report.failures.append(error.message + step)
+        steps.report["failures"].append(error.message + step)
 
 
-async def _report_progress(here: CommandedNode, command: Command, source: sources.DrillSource) -> None:
+async def _report_progress(here: CommandedNode, command: Command[JobStep], source: sources.DrillSource) -> None:
     """Also send empty items. A node that has lost its client, for example in a restart, answers with a cancellation."""
     shown = ""
     while True:
         if (progress := source.progress()) != shown:
-            command.responder.item({"progress": (shown := progress)})
+            command.send({"progress": (shown := progress)})
         elif command.asker:
             command.responder.item({})
         await here.tasks.sleep(POLL_S)
@@ -127,27 +132,27 @@ async def _wait_for_removal(here: CommandedNode, drill: Drill, report: DrillRepo
     until = here.clock.now + REMOVAL_WAIT_S
     while _instance(here, drill) is not None:
         if here.clock.now >= until:
-            report.not_checked.append(f"the removal of {drill.name}, which continues on {here.settings.name}")
+            report["not_checked"].append(f"the removal of {drill.name}, which continues on {here.settings.name}")
             return
         await here.tasks.sleep(POLL_S)
 
 
 def _public_failure(report: DrillReport, *, has_data: bool) -> str:
     """Return why the drill failed, for keys with the role ``view``. What a check or a load prints may quote data."""
-    if report.data_age_s is None:
-        return f"the {report.source} could not be read"
-    if report.healthy_after_s is None:
+    if report["data_age_s"] is None:
+        return f"the {report['source']} could not be read"
+    if report["healthy_after_s"] is None:
         return "it did not become healthy" if has_data else "the data could not be restored"
-    checks = [f"the check in {row['service']} failed" for row in report.checks if row["failure"]]
-    return "; ".join(checks or report.failures)
+    checks = [f"the check in {row['service']} failed" for row in report["checks"] if row["failure"]]
+    return "; ".join(checks or report["failures"])
 
 
 def _record(here: CommandedNode, original: Deployment, report: DrillReport, failure: str) -> None:
     outcome = f"failed: {failure}" if failure else "passed"
-    here.events.tell("drill", f"a drill from a {report.source} {outcome}", deployment=report.name)
+    here.events.tell("drill", f"a drill from a {report['source']} {outcome}", deployment=report["name"])
     if held(here, original.id) is original:
         number, draft = max((each.number for each in original.state.drills), default=0) + 1, original.document.draft()
         ended_s = int(here.clock.wall_s())
-        draft.record_drill(DrillRecord(number, here.node, report.source, ended_s, len(report.checks), failure))
+        draft.record_drill(DrillRecord(number, here.node, report["source"], ended_s, len(report["checks"]), failure))
         original.write(draft, here.clock.now)
         here.evaluate(original.id)

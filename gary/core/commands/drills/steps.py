@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.drills import health
 from gary.core.commands.drills.checks import Check, Outcome, check_services_run, failure_of, outcome_of, parse_checks
 from gary.core.commands.drills.data import capacity, measuring
@@ -21,29 +22,12 @@ from gary.model.identity import service_of
 from gary.protocol import operations as ops
 from gary.spec.drills import Drill
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.drills import DrillReport
+
 CHECK_PAUSE_S = 2.0
 CHECK_RETRY_S = 180.0
 """How long checks are repeated if a service has no health check, and so may not be ready."""
-
-
-@dataclass(slots=True)
-class DrillReport:
-    """The reply of ``gary drill``. ``docs/operating/drills.md`` describes the fields."""
-
-    name: str
-    instance: str
-    node_name: str
-    source: str
-    backup: str | None = None
-    data_age_s: int | None = None
-    healthy_after_s: float | None = None
-    is_kept: bool = False
-    failures: list[str] = field(default_factory=list)
-    volumes: list[Json] = field(default_factory=list)
-    checks: list[Json] = field(default_factory=list)
-    left_out: list[Json] = field(default_factory=list)
-    not_checked: list[str] = field(default_factory=list)
-    logs: list[Json] = field(default_factory=list)
 
 
 class DrillSteps:
@@ -52,9 +36,22 @@ class DrillSteps:
     def __init__(
         self, here: CommandedNode, command: Command, original: Deployment, drill: Drill, source: DrillSource
     ) -> None:
-        self.report = DrillReport(
-            drill.original, drill.name, here.settings.name, "backup" if command["backup"] else "copy"
-        )
+        self.report: DrillReport = {
+            "name": drill.original,
+            "instance": drill.name,
+            "node_name": here.settings.name,
+            "source": "backup" if command["backup"] else "copy",
+            "backup": None,
+            "data_age_s": None,
+            "healthy_after_s": None,
+            "is_kept": False,
+            "failures": [],
+            "volumes": [],
+            "checks": [],
+            "left_out": [],
+            "not_checked": [],
+            "logs": [],
+        }
         self._node = here
         self._command = command
         self._original = original
@@ -70,7 +67,7 @@ class DrillSteps:
         check_services_run(checks, isolated.spec)
         instance = await self._create(isolated)
         healthy_at = await health.wait_until_healthy(here, instance, source, self._show)
-        self.report.healthy_after_s, runs = round(healthy_at - began_at, 1), health.current_runs(here, instance)
+        self.report["healthy_after_s"], runs = round(healthy_at - began_at, 1), health.current_runs(here, instance)
         source.release_snapshots()
         await self._check(checks, instance, isolated)
         if instance.state.is_removed:
@@ -85,18 +82,22 @@ class DrillSteps:
         source, backup = self._source, self._command["backup"]
         if backup:
             await source.choose_backup("" if backup == ops.NEWEST_BACKUP else backup)
-            self.report.backup = source.id
+            self.report["backup"] = source.id
         else:
             await source.choose_copy()
-        self.report.data_age_s = round(source.age_s)
+        self.report["data_age_s"] = round(source.age_s)
 
     def _isolate(self) -> Isolated:
         isolated, report = isolate(self._source.spec, self._drill), self.report
-        report.left_out = [asdict(each) for each in isolated.left_out]
-        report.failures += [f"{each.service} has data, but is left out" for each in isolated.left_out if each.has_data]
-        report.not_checked += isolated.notes
+        report["left_out"] = [
+            {"service": each.service, "reason": each.reason, "has_data": each.has_data} for each in isolated.left_out
+        ]
+        report["failures"] += [
+            f"{each.service} has data, but is left out" for each in isolated.left_out if each.has_data
+        ]
+        report["not_checked"] += isolated.notes
         idle = (each.name for each in isolated.spec.services if not each.replicas and not each.is_job)
-        report.not_checked += [f"{name} has no replicas" for name in idle]
+        report["not_checked"] += [f"{name} has no replicas" for name in idle]
         if not any(service.replicas for service in isolated.spec.services):
             raise TaskFailed("no service can run in the drill")
         return isolated
@@ -106,18 +107,18 @@ class DrillSteps:
         self._show("checking memory and disk space")
         await capacity.check(self._node, self._original, isolated.spec, source)
         spec = await source.restoring(isolated)
-        self.report.failures += source.left_out
-        self.report.not_checked += source.notes
+        self.report["failures"] += source.left_out
+        self.report["not_checked"] += source.notes
         hostnames = {own: name for slot, name in source.hostnames.items() if (own := isolated.slot(slot))}
         return await create_drill(self._node, self._command, self._drill, spec, hostnames)
 
     async def _check(self, checks: Sequence[Check], instance: Deployment, isolated: Isolated) -> None:
         here, report, retry_until = self._node, self.report, 0.0
         if unchecked := health.without_health_check(here, instance):
-            report.not_checked.append(f"no health check in {listed(unchecked)}")
+            report["not_checked"].append(f"no health check in {listed(unchecked)}")
             retry_until = here.clock.now + CHECK_RETRY_S
         if not checks:
-            report.not_checked.append("the contents of the data; add --check SERVICE=COMMAND")
+            report["not_checked"].append("the contents of the data; add --check SERVICE=COMMAND")
         for check in (each for given in checks for each in _for_each_copy(given, isolated)):
             self._show(f"running the check in {check.service}")
             own = replace(check, service=isolated.renamed.get(check.service, check.service))
@@ -125,19 +126,27 @@ class DrillSteps:
                 await here.tasks.sleep(CHECK_PAUSE_S)
             live = await self._outcome(check, self._original)
             if failure := failure_of(drilled, live):
-                report.failures.append(f"the check in {check.service} failed: {failure}")
+                report["failures"].append(f"the check in {check.service} failed: {failure}")
             elif live.error:
-                report.not_checked.append(f"the check in {check.service} has no live output to compare with")
-            report.checks.append({**asdict(check), "drill": asdict(drilled), "live": asdict(live), "failure": failure})
+                report["not_checked"].append(f"the check in {check.service} has no live output to compare with")
+            report["checks"].append(
+                {
+                    "service": check.service,
+                    "command": list(check.command),
+                    "drill": {"output": drilled.output, "error": drilled.error},
+                    "live": {"output": live.output, "error": live.error},
+                    "failure": failure,
+                }
+            )
 
     async def _outcome(self, check: Check, deployment: Deployment) -> Outcome:
         return await outcome_of(self._node, check, deployment, self._command["timeout_s"])
 
     async def _measure(self, instance: Deployment) -> None:
         self._show("measuring the data")
-        self.report.volumes = await measuring.compare(self._node, self._original, instance, self._source)
-        unmeasured = (row for row in self.report.volumes if row["unavailable"])
-        self.report.not_checked += [f"the size of {row['name']}: {row['unavailable']}" for row in unmeasured]
+        self.report["volumes"] = await measuring.compare(self._node, self._original, instance, self._source)
+        unmeasured = (row for row in self.report["volumes"] if row["unavailable"])
+        self.report["not_checked"] += [f"the size of {row['name']}: {row['unavailable']}" for row in unmeasured]
 
     def _show(self, step: str) -> None:
         self._source.job.step = step

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, may_be_held
@@ -16,7 +17,18 @@ from gary.core.replication.failover.records import encode_record
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, index_of
 from gary.protocol import operations as ops
+from gary.protocol.reading import read_or_none
+from gary.protocol.replies.replication import ExportLeftDataReply, LeftData
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.replication import (
+        ExportDataItem,
+        ExportDataReply,
+        ExportedRow,
+        RankedData,
+        ReportLeftDataReply,
+    )
 
 ANSWER_WAIT_S = 15.0
 """A host may first have to mount its stores."""
@@ -40,12 +52,12 @@ class _Survey:
     turn: int = 0
 
 
-async def export_data(here: CommandedNode, command: Command) -> Json:
+async def export_data(here: CommandedNode, command: Command[ExportDataItem]) -> ExportDataReply:
     name = command["application"]
     id = here.enrolment.id_of(name)
 
     def tell(message: str) -> None:
-        command.responder.item({"message": message})
+        command.send({"message": message})
 
     survey = await _survey(here, name, tell)
     names = {node: here.cluster.display_name(node) for node in survey.answered | survey.silent.keys()}
@@ -86,7 +98,7 @@ async def export_group(here: CommandedNode, name: str, group: str, kept: Iterabl
         raise _undecided(here, name, survey, copies, plan or Undecided(tuple(survey.silent), ()))
     arguments = {"application": name, "groups": {group: plan.force_count}, "claim": [survey.since, survey.turn + 1]}
     reply = await _export_on(here, plan.node, {**arguments, "kept": sorted(kept)}, _ignore)
-    return [f"{here.cluster.display_name(plan.node)} keeps unused data as {each}" for each in _items(reply, "renamed")]
+    return [f"{here.cluster.display_name(plan.node)} keeps unused data as {each}" for each in reply["renamed"]]
 
 
 async def announce_ends(here: CommandedNode, name: str) -> None:
@@ -109,7 +121,7 @@ async def _survey(here: CommandedNode, name: str, tell: Callable[[str], None]) -
     """Ask all hosts, until none of them is still stopping the application or exporting its data."""
     id, began_at, told = here.enrolment.id_of(name), here.clock.now, ""
 
-    async def ask(node: NodeId) -> Json | CommandError:
+    async def ask(node: NodeId) -> ReportLeftDataReply | CommandError:
         try:
             return await here.tasks.call(node, ops.REPORT_LEFT_DATA, {"id": id}, ANSWER_WAIT_S)
         except CommandError as error:
@@ -119,7 +131,7 @@ async def _survey(here: CommandedNode, name: str, tell: Callable[[str], None]) -
         await here.tasks.sleep(POLL_S)
     while True:
         replies = await here.tasks.all_of({node: ask(node) for node in sorted({here.node, *here.cluster.alive})})
-        answers = {node: reply for node, reply in replies.items() if isinstance(reply, dict)}
+        answers = {node: reply for node, reply in replies.items() if not isinstance(reply, CommandError)}
         if _is_deployed(here, id, answers):
             hint = f"stop it first with '{shell_command('gary remove {}', name)}', which deletes no data"
             raise CommandError(ErrorCode.CONFLICT, f"cannot export the data of {name}: it is still deployed", hint)
@@ -136,7 +148,7 @@ async def _survey(here: CommandedNode, name: str, tell: Callable[[str], None]) -
         await here.tasks.sleep(POLL_S)
 
 
-def _is_deployed(here: CommandedNode, id: DeploymentId, answers: Mapping[NodeId, Json]) -> bool:
+def _is_deployed(here: CommandedNode, id: DeploymentId, answers: Mapping[NodeId, ReportLeftDataReply]) -> bool:
     """A host that is down still advertises a removed deployment, so it counts only without a sign of the removal."""
     if any(answer.get("is_deployed") for answer in answers.values()):
         return True
@@ -144,32 +156,33 @@ def _is_deployed(here: CommandedNode, id: DeploymentId, answers: Mapping[NodeId,
     return any(n not in answers and (n in here.cluster.alive or not was_removed) for n in here.cluster.responsible(id))
 
 
-def _collect(here: CommandedNode, replies: Mapping[NodeId, Json | CommandError]) -> _Survey:
+def _collect(here: CommandedNode, replies: Mapping[NodeId, ReportLeftDataReply | CommandError]) -> _Survey:
     survey = _Survey(silent=dict.fromkeys(here.cluster.away(), "is unreachable"))
     for node, reply in replies.items():
-        match reply:
-            case CommandError():
-                survey.silent[node] = f"has not answered ({reply.message})"
-            case {"groups": dict(groups), "owners": dict(owners), "since": int(since), "turn": int(turn)}:
-                try:
-                    copies = {str(group): decode_copy(fields) for group, fields in groups.items()}
-                except ValueError as error:
-                    survey.silent[node] = f"has sent an {error}"
-                    continue
-                for group, copy in copies.items():
-                    survey.groups.setdefault(group, {})[node] = copy
-                survey.answered.add(node)
-                survey.owners |= {str(owner): str(host) for owner, host in owners.items()}
-                survey.since, survey.turn = max(survey.since, since), max(survey.turn, turn)
-            case _:
-                survey.silent[node] = "has sent an invalid answer"
+        if isinstance(reply, CommandError):
+            survey.silent[node] = f"has not answered ({reply.message})"
+        elif (left := read_or_none(LeftData, reply)) is None:
+            survey.silent[node] = "has sent an invalid answer"
+        else:
+            try:
+                copies = {group: decode_copy(fields) for group, fields in left["groups"].items()}
+            except ValueError as error:
+                survey.silent[node] = f"has sent an {error}"
+                continue
+            for group, copy in copies.items():
+                survey.groups.setdefault(group, {})[node] = copy
+            survey.answered.add(node)
+            survey.owners |= left["owners"]
+            survey.since, survey.turn = max(survey.since, left["since"]), max(survey.turn, left["turn"])
     recorded = {node for copies in survey.groups.values() for copy in copies.values() for node in copy.record.nodes}
     for node in sorted((recorded | survey.owners.keys()) - survey.answered - here.cluster.left):
         survey.silent.setdefault(node, "is unreachable")  # Gossip forgets a node that is down for long.
     return survey
 
 
-async def _export_on(here: CommandedNode, node: NodeId, arguments: Json, tell: Callable[[str], None]) -> Json:
+async def _export_on(
+    here: CommandedNode, node: NodeId, arguments: Json, tell: Callable[[str], None]
+) -> ExportLeftDataReply:
     tasks, host, began_at = here.tasks, here.cluster.display_name(node), here.clock.now
 
     async def show_progress() -> None:
@@ -182,7 +195,10 @@ async def _export_on(here: CommandedNode, node: NodeId, arguments: Json, tell: C
     try:
         if node == here.node:
             return await tasks.call(node, operation, arguments, ANSWER_WAIT_S)
-        return await tasks.stream(node, operation, arguments, ANSWER_WAIT_S, lambda item: None, lambda: WINDOW)
+        reply = await tasks.stream(node, operation, arguments, ANSWER_WAIT_S, lambda item: None, lambda: WINDOW)
+        if (valid := read_or_none(ExportLeftDataReply, reply)) is None:
+            raise CommandError(ErrorCode.UNAVAILABLE, "it has sent an invalid answer")
+        return valid
     except CommandError as error:
         if error.code is ErrorCode.CONFLICT:
             raise
@@ -192,29 +208,31 @@ async def _export_on(here: CommandedNode, node: NodeId, arguments: Json, tell: C
         progress.cancel()
 
 
-def _newest(here: CommandedNode, replies: Mapping[NodeId, Json]) -> list[Json]:
+def _newest(here: CommandedNode, replies: Mapping[NodeId, ExportLeftDataReply]) -> list[ExportedRow]:
     """Return the hosts' volumes and paths, without those that a host has kept from before a slot went elsewhere."""
-    found: list[tuple[tuple[int, int], Json]] = []
-    for node, reply in replies.items():
-        for row in _items(reply, "data"):
-            match row:
-                case {"rank": [int(since), int(turn)], "slot": str(slot), "name": str(name), **rest}:
-                    fields: Json = {str(key): value for key, value in rest.items()}
-                    host = here.cluster.display_name(node)
-                    found.append(((since, turn), {**fields, "host": host, "name": name, "slot": slot}))
-    best = {_identity(row): rank for rank, row in sorted(found, key=lambda each: each[0])}
-    newest = (row for rank, row in found if rank == best[_identity(row)])
+    found = [(here.cluster.display_name(node), row) for node, reply in replies.items() for row in reply["data"]]
+    best = {_identity(row): row["rank"] for _, row in sorted(found, key=lambda each: each[1]["rank"])}
+    newest = (_on_host(host, row) for host, row in found if row["rank"] == best[_identity(row)])
     return sorted(newest, key=lambda row: (row["host"], row["slot"], row["name"]))
 
 
-def _identity(row: Json) -> tuple[str, str]:
+def _identity(row: RankedData) -> tuple[str, str]:
     """Each replica index has its own data. An anonymous volume has another name on each host."""
-    return (str(row["target"]), row["slot"]) if row.get("target") else (row["name"], index_of(row["slot"]))
+    return (row["target"], row["slot"]) if row["target"] else (row["name"], index_of(row["slot"]))
 
 
-def _items(reply: Json, key: str) -> Sequence[object]:
-    found = reply.get(key)
-    return found if isinstance(found, list) else ()
+def _on_host(host: str, row: RankedData) -> ExportedRow:
+    return {
+        "kind": row["kind"],
+        "target": row["target"],
+        "was_replicated": row["was_replicated"],
+        "relative_path": row["relative_path"],
+        "earlier": row["earlier"],
+        "hostname": row["hostname"],
+        "host": host,
+        "name": row["name"],
+        "slot": row["slot"],
+    }
 
 
 def _undecided(
@@ -265,16 +283,16 @@ def _warnings(
         yield f"not every host with data was asked: {_reasons(here, survey, {n: survey.silent[n] for n in nodes})}"
 
 
-def _host_warnings(here: CommandedNode, replies: Mapping[NodeId, Json]) -> Iterable[str]:
+def _host_warnings(here: CommandedNode, replies: Mapping[NodeId, ExportLeftDataReply]) -> Iterable[str]:
     for node, reply in replies.items():
-        if renamed := ", ".join(map(str, _items(reply, "renamed"))):
+        if renamed := ", ".join(reply["renamed"]):
             yield (
                 f"{here.cluster.display_name(node)} had other data in the same place, perhaps from an earlier "
                 f"'docker compose up'; it is kept as {renamed}"
             )
-        for pair in _items(reply, "skipped"):
+        for pair in reply["skipped"]:
             match pair:
-                case [str(slot), str(rival)]:
+                case [slot, rival]:
                     yield (
                         f"the data of {slot} stays replicated, because {rival} uses the same volumes on "
                         f"{here.cluster.display_name(node)}; to export it too, deploy again and move one of them"

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
@@ -29,6 +29,10 @@ from gary.model.identity import DeploymentId, Slot, service_of, slot_order
 from gary.runtime.base import Volume
 from gary.volumes.base import DataKind
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Empty
+    from gary.protocol.replies.replication import ExportLeftDataReply, RankedData, ReportLeftDataReply
+
 POLL_S = 0.2
 
 
@@ -36,9 +40,9 @@ class ExportingNode(CommandedNode, ReplicatingNode, Protocol):
     pass
 
 
-async def report(here: ExportingNode, command: Command) -> Json:
+async def report(here: ExportingNode, command: Command) -> ReportLeftDataReply:
     """Reply with this host's copy of each group, and the hosts that it knows to have other data."""
-    id, copies = command["id"], {}
+    id, copies = command["id"], dict[str, object]()
     if held(here, id) is not None:
         return {"is_deployed": True}
     if id in here.deployments or here.replicator.is_changing(id):
@@ -68,7 +72,7 @@ async def report(here: ExportingNode, command: Command) -> Json:
     }
 
 
-async def export(here: ExportingNode, command: Command) -> Json:
+async def export(here: ExportingNode, command: Command) -> ExportLeftDataReply:
     """Export the ``groups``, which map to their ``Export.force_count``. Reply with all data that this host has.
 
     ``claim``: a ``since`` and a ``turn`` that outrank those of all hosts, for the groups that this one takes over.
@@ -108,7 +112,7 @@ async def export(here: ExportingNode, command: Command) -> Json:
         return {"data": await _data(here, id, name, done), "skipped": skipped, "renamed": renamed}
 
 
-async def learn_ends(here: ExportingNode, command: Command) -> Json:
+async def learn_ends(here: ExportingNode, command: Command) -> Empty:
     """Store the ``records`` with which other hosts have ended groups of a removed application."""
     for group, fields in command["records"].items():
         try:
@@ -164,11 +168,13 @@ def _claim(here: ExportingNode, group: SavedGroup, since: int, turn: int) -> Non
     here.advertising.publish_soon()
 
 
-async def _data(here: ExportingNode, id: DeploymentId, application: str, groups: Sequence[RemovedGroup]) -> list[Json]:
+async def _data(
+    here: ExportingNode, id: DeploymentId, application: str, groups: Sequence[RemovedGroup]
+) -> list[RankedData]:
     """Describe the application's volumes and paths on this host. ``rank`` orders the hosts that list the same data."""
     homes = [home for home in here.retained_data.of(id) if not home.node]
     ranks = {home.slot: [home.since, home.turn] for home in homes}
-    rows: dict[str, Json] = {}
+    rows: dict[str, RankedData] = {}
     for group in groups:
         for each in await group.exported():
             mount, name = each.mount, each.volume or each.mount.name
@@ -196,7 +202,7 @@ def _anonymous(id: DeploymentId, volumes: Sequence[Volume]) -> list[tuple[Slot, 
     return [(v.labels.slot, v) for v in volumes if v.is_anonymous and v.labels and v.labels.deployment == id]
 
 
-def _ordinary(home: HomeRecord, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:
+def _ordinary(home: HomeRecord, application: str, volumes: Sequence[Volume]) -> Iterator[RankedData]:
     present, rank = {volume.name for volume in volumes}, [home.since, home.turn]
     slot = home.slot if home.slot[:1].isalnum() else ""  # The others are records of data that no service mounts.
     for source in sorted(home.sources):
@@ -207,6 +213,15 @@ def _ordinary(home: HomeRecord, application: str, volumes: Sequence[Volume]) -> 
             yield _row(DataKind.VOLUME, name or f"{application}_{source}", slot, "", rank)
 
 
-def _row(kind: DataKind, name: str, slot: str, target: str, rank: list[int]) -> Json:
-    row = {"kind": str(kind), "name": name, "slot": slot, "target": target, "rank": rank}
-    return {**row, "was_replicated": False, "relative_path": "", "earlier": []}
+def _row(kind: DataKind, name: str, slot: str, target: str, rank: list[int]) -> RankedData:
+    return {
+        "kind": str(kind),
+        "name": name,
+        "slot": slot,
+        "target": target,
+        "rank": rank,
+        "was_replicated": False,
+        "relative_path": "",
+        "earlier": [],
+        "hostname": "",
+    }

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
@@ -27,6 +27,18 @@ from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import NodeId
 from gary.spec import Partition
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.replication import (
+        CopyRow,
+        GroupRow,
+        GroupWait,
+        OperationRow,
+        ReplicationSummary,
+        SnapshotFacts,
+        SnapshotRow,
+        SummaryOfGroups,
+    )
 
 _NO_PROMOTION = ("taking_over", "no_copy", "holders_unable", "may_be_serving")
 """The reasons to wait that ``gary promote`` does not end."""
@@ -51,12 +63,12 @@ class GroupJson:
         replaced_s = replaced_at_s(survey.record, entry, taken_s, snapshot.position)
         return max(0, round(self._now_s - min(current_s, replaced_s)))
 
-    def groups(self, surveys: Sequence[Survey]) -> list[Json]:
+    def groups(self, surveys: Sequence[Survey]) -> list[GroupRow]:
         """Return a row for each group. A former one is listed only while it has data."""
         rows = ((survey, self.group(survey)) for survey in surveys)
         return [row for survey, row in rows if survey.spec is not None or survey.is_active or row["kept"]]
 
-    def group(self, survey: Survey) -> Json:
+    def group(self, survey: Survey) -> GroupRow:
         spec, record, names = survey.spec, survey.record, self.names
         home = record.home if survey.is_active else home_of(self._state, survey.name)
         holders = sorted(record.holders if survey.is_active else (), key=names)
@@ -101,7 +113,7 @@ class GroupJson:
             ],
         }
 
-    def _waiting_json(self, survey: Survey, code: str, reason: str) -> Json:
+    def _waiting_json(self, survey: Survey, code: str, reason: str) -> GroupWait:
         is_in_doubt = survey.may_home_serve or self._may_run_elsewhere(survey)
         return {
             "code": code,
@@ -150,7 +162,7 @@ class GroupJson:
             needs_force=self._needs_force(survey, code),
         )
 
-    def _copy(self, survey: Survey, node: NodeId) -> Json:
+    def _copy(self, survey: Survey, node: NodeId) -> CopyRow:
         report, home = survey.reports.get(node), survey.home
         if report is None:
             age_s = None if home is None else home.ages_s.get(node)
@@ -295,12 +307,12 @@ class GroupJson:
             obstacles.append(f"a holder will take over, but first waits for {name} if it has just booted or is alone")
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 
-    def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:
+    def snapshots(self, survey: Survey, history_of: NodeId) -> list[SnapshotRow]:
         """Return all snapshots of the node ``history_of``, the newest first.
 
         Those of other members are included if they are kept, or from before an update.
         """
-        rows: dict[str, Json] = {}
+        rows: dict[str, SnapshotRow] = {}
         for node, report in sorted(survey.reports.items(), key=lambda item: self.names(item[0])):
             for snapshot in (s for s in report.snapshots if s.kept_for or s.before_update or node == history_of):
                 row = rows.setdefault(snapshot.id, {**self.snapshot(snapshot), "hosts": [], "kept_for": ""})
@@ -309,7 +321,7 @@ class GroupJson:
                 row["before_update_of"] = sorted({*row["before_update_of"], *snapshot.before_update})
         return sorted(rows.values(), key=lambda row: -row["taken_at"])
 
-    def snapshot(self, snapshot: ListedSnapshot) -> Json:
+    def snapshot(self, snapshot: ListedSnapshot) -> SnapshotFacts:
         return {
             "id": snapshot.id,
             "taken_at": snapshot.taken_s,
@@ -319,7 +331,7 @@ class GroupJson:
             "before_update_of": sorted(snapshot.before_update),
         }
 
-    def operation(self, survey: Survey, node: NodeId, progress: OperationProgress) -> Json:
+    def operation(self, survey: Survey, node: NodeId, progress: OperationProgress) -> OperationRow:
         """Describe an operation of ``node``. It is ``done`` once the services are healthy where it has put them."""
         step, reason = self._step(survey, progress)
         return {
@@ -353,10 +365,10 @@ class GroupJson:
             return ("running", COPYING) if target.is_copying and progress.kind != MOVE else ("done", "")
         return "starting", "" if target is None else target.failure or target.waiting
 
-    def summary(self, surveys: Sequence[Survey]) -> Json:
+    def summary(self, surveys: Sequence[Survey]) -> SummaryOfGroups:
         """Return the ``replication`` field of a row of ``gary ps``, or nothing if no data is replicated."""
         rows = [self.group(survey) for survey in surveys if survey.spec is not None]
-        summary = {
+        summary: ReplicationSummary = {
             "late_copies": sum(row["late_copies"] for row in rows),
             "damaged": [row["name"] for row in rows if row["damaged"]],
             "not_replicated": [row["name"] for row in rows if not row["is_replicated"]],
@@ -365,7 +377,7 @@ class GroupJson:
         return {"replication": summary} if rows else {}
 
 
-def needs_operator(row: Json) -> bool:
+def needs_operator(row: GroupRow) -> bool:
     """Whether the described group waits, and ``gary promote`` could start it."""
     return row["waiting"] is not None and row["waiting"]["needs_operator"]
 

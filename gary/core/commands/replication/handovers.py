@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import MOVE, operation_id
@@ -25,8 +24,9 @@ from gary.model.identity import NodeId, Slot
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
     from gary.core.replication.home.handover import RequestedHandover
+    from gary.protocol.replies.volumes import MoveMethod, MoveRow
 
-_UNUSED: Json = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
+_UNUSED: MoveMethod = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
 """The fields of a move that only a copy of files fills in."""
 
 
@@ -35,7 +35,7 @@ def replicated_group(here: CommandedNode, deployment: Deployment, slot: Slot) ->
     return None if spec is None else here.replicator.groups(deployment.id).get(spec.id)
 
 
-def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run: bool) -> Json:
+def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run: bool) -> MoveRow:
     """Begin to move ``group`` to ``to`` or the best node, unless it is being moved. Raises ``CommandError``."""
     local = group.local
     if (running := _running(group)) is not None:
@@ -52,7 +52,7 @@ def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run:
     return _row(group, target, None if is_dry_run else group.home.hand_over(target))
 
 
-def cancel_handover(group: Group) -> Json:
+def cancel_handover(group: Group) -> MoveRow:
     """End the move of ``group``. Raises ``CommandError`` if there is none, or if the target may have taken over."""
     if (running := _running(group)) is None:
         message = f"{group.local.slots[0]} is not being moved"
@@ -62,10 +62,14 @@ def cancel_handover(group: Group) -> Json:
     return {**_row(group, running.target, running), "step": "failed", "reason": running.error}
 
 
-def handover_rows(json: GroupJson, surveys: Sequence[Survey]) -> list[Json]:
+def handover_rows(json: GroupJson, surveys: Sequence[Survey]) -> list[MoveRow]:
     """Return each member's latest move of each group."""
     return [
-        {**json.operation(survey, node, progress), **_UNUSED, "size_bytes": report.newest and report.newest.size_bytes}
+        {
+            **json.operation(survey, node, progress),
+            **_UNUSED,
+            "size_bytes": None if report.newest is None else report.newest.size_bytes,
+        }
         for survey in surveys
         for node, report in sorted(survey.reports.items())
         for progress in report.operations
@@ -103,7 +107,7 @@ def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
     return Grade.UNABLE if is_declined else fitness.grade, not has_copy, node not in local.record.all_voters
 
 
-def _row(group: Group, target: NodeId, handover: RequestedHandover | None) -> Json:
+def _row(group: Group, target: NodeId, handover: RequestedHandover | None) -> MoveRow:
     local, snapshots = group.local, group.local.store.snapshots
     report = local.report_of(target) if target in local.record.holders else None
     return {

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import math
-from dataclasses import asdict, dataclass, field, is_dataclass
-from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
+from dataclasses import asdict, dataclass, field
+from typing import TYPE_CHECKING, Any
 
-from gary.core.commands.command import Json
-from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.replication.failover.protocol import Position, Record, first_term
 from gary.core.replication.failover.records import LiveStage, decode_position, decode_record, encode_record, short_id
@@ -16,11 +14,13 @@ from gary.core.replication.operations import DATA_MISSING, GroupOperation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.model.identity import NodeId, Slot
 from gary.model.reasons import ReasonCode
+from gary.protocol.reading import read
 from gary.spec import sources
 from gary.volumes.replication.snapshots import StoreContents
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
+    from gary.protocol.replies.common import Fields
 
 SNAPSHOTS_MAX = 100
 """A report lists at most this many of the newest snapshots."""
@@ -129,38 +129,16 @@ class MemberReport:
         return self.is_home and not self.failure
 
 
-def _schema(kind: Any) -> Any:
-    """Describe the type ``kind`` for ``validate_report``. Records and positions have decoders of their own."""
-    if kind in (Record, Position):
-        return object
-    if is_dataclass(kind):
-        return {name: _schema(field_type) for name, field_type in get_type_hints(kind).items()}
-    if get_origin(kind) is list:
-        return [_schema(get_args(kind)[0])]
-    if get_origin(kind) is dict:
-        return {...: _schema(get_args(kind)[1])}
-    return kind
-
-
-_REPORT: Json = _schema(MemberReport)
-
-
-def encode(report: MemberReport) -> Json:
+def encode(report: MemberReport) -> Fields:
     return {**asdict(report), "record": encode_record(report.record)}
 
 
 def decode(fields: object) -> MemberReport:
     """Raises ``ValueError`` if the report is malformed."""
-    known: dict[str, Any] = validate_report(fields, _REPORT)
-    try:
-        snapshots = [ListedSnapshot(**{**s, "position": decode_position(s["position"])}) for s in known["snapshots"]]
-        operations = [OperationProgress(**progress) for progress in known["operations"]]
-        record = decode_record(known["record"])
-    except (KeyError, TypeError) as error:
-        raise ValueError("invalid report: a field is missing or has the wrong type") from error
-    if not all(math.isfinite(snapshot.taken_s + snapshot.current_s) for snapshot in snapshots):
+    report = read(MemberReport, fields, decoders={Record: decode_record, Position: decode_position})
+    if not all(math.isfinite(snapshot.taken_s + snapshot.current_s) for snapshot in report.snapshots):
         raise ValueError("invalid time of a snapshot")
-    return MemberReport(**{**known, "record": record, "snapshots": snapshots, "operations": operations})
+    return report
 
 
 def own_report(group: Group) -> MemberReport:

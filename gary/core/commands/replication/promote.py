@@ -5,7 +5,9 @@ Any member plans a promotion, and forwards it to the node that is to become the 
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.peers import REPLY_WAIT_S, forward
@@ -32,13 +34,16 @@ from gary.model.identity import NodeId
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.replication import PromotedCopy, PromoteReply, ReplicationReply
 
-async def replication(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def replication(here: CommandedNode, command: Command, deployment: Deployment) -> ReplicationReply:
     surveys = await survey_held(here, deployment)
     return {"groups": GroupJson(here, deployment).groups(surveys)}
 
 
-async def promote(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def promote(here: CommandedNode, command: Command, deployment: Deployment) -> PromoteReply:
     """Reply with the plan. Without ``dry_run``, begin it, and add the ``id`` of the operation."""
     name = command["slot"]
     check_not_expelled(here)
@@ -94,9 +99,10 @@ def _refusal(here: CommandedNode, deployment: Deployment, survey: Survey, node: 
     return next(filter(None, reasons), "")
 
 
-async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> PromoteReply:
     group = local_group(here, command, deployment)
-    term, plan = command["term"], command["plan"]
+    term = command["term"]
+    plan: PromoteReply = command["plan"]
     if tuple(term) != group.local.record.term:  # After a removal, this node cannot learn it from the document.
         group.local.send(deployment.state.holders, Kind.QUERY)
         await here.tasks.sleep(REPLY_WAIT_S)
@@ -108,11 +114,11 @@ async def begin(here: CommandedNode, command: Command, deployment: Deployment) -
     return {**plan, "id": operation_id(group, PROMOTION, promotion), "step": "running"}
 
 
-def _plan_row(survey: Survey, plan: PromotionPlan, json: GroupJson) -> Json:
-    copy = None
+def _plan_row(survey: Survey, plan: PromotionPlan, json: GroupJson) -> PromoteReply:
+    copy: PromotedCopy | None = None
     if plan.snapshot is not None:
-        copy = {**json.snapshot(plan.snapshot), "node_name": json.names(plan.source)}
-        copy["current_age_s"] = json.age_s(survey, plan.snapshot)
+        age_s = json.age_s(survey, plan.snapshot)
+        copy = {**json.snapshot(plan.snapshot), "node_name": json.names(plan.source), "current_age_s": age_s}
     return {
         "kind": PROMOTION,
         "step": "planned",

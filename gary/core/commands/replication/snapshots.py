@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
@@ -37,6 +37,14 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
+    from gary.protocol.replies.replication import (
+        LocatedSnapshot,
+        RemoveSnapshotReply,
+        RestorePoint,
+        RestoreSnapshotReply,
+        SnapshotRow,
+        SnapshotsReply,
+    )
 
 DELETE_S = 10.0
 """How long a deletion waits for the store, which may be receiving or sending a snapshot."""
@@ -46,7 +54,7 @@ POLL_S = 0.25
 # Operators
 
 
-async def snapshots(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def snapshots(here: CommandedNode, command: Command, deployment: Deployment) -> SnapshotsReply:
     """Reply with the history on the home, or else on the host of the newest copy, and with all kept snapshots."""
     name = command["slot"]
     surveys = await survey_held(here, deployment)
@@ -57,7 +65,7 @@ async def snapshots(here: CommandedNode, command: Command, deployment: Deploymen
     return {"slots": list(found[0].slots), "snapshots": rows, "unreachable": unreachable}
 
 
-async def restore(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def restore(here: CommandedNode, command: Command, deployment: Deployment) -> RestoreSnapshotReply:
     """Reply with the snapshot. Without ``dry_run``, begin to go back to it, and add the operation's ``id``."""
     name, id = command["slot"], command["id"]
     check_not_expelled(here)
@@ -72,15 +80,15 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
         hint = "try again" if survey.may_home_serve else f"it needs a home, so bring that host back; or, {promote}"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     source = home if home in hosts else next(iter(hosts))
-    snapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
-    row = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
+    snapshot: LocatedSnapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
+    row: RestorePoint = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
     if command.has_flag("dry_run"):
         return {**row, "step": "planned"}
     arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
     return await forward(here, deployment, home, ops.BEGIN_SNAPSHOT_RESTORE, arguments, STATUS_HINT)
 
 
-async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveSnapshotReply:
     """Delete a kept snapshot on one host, and name in ``remaining`` the other hosts that keep it."""
     name, id = command["slot"], command["id"]
     check_not_expelled(here)
@@ -95,10 +103,10 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     if survey.is_active and copies and copies[0][1].position == snapshot.position:
         raise _not_removable("it is the newest reachable copy of the data")
     names = [json.names(node) for node in keepers]
-    row = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for}
+    row: SnapshotRow = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for, "hosts": []}
     if command.has_flag("dry_run"):
-        return {**row, "hosts": [], "remaining": names}
-    reply = {**row, "hosts": names[:1], "remaining": names[1:]}
+        return {**row, "remaining": names}
+    reply: RemoveSnapshotReply = {**row, "hosts": names[:1], "remaining": names[1:]}
     arguments = {"group": survey.id, "position": snapshot.position, "reply": reply}
     return await forward(here, deployment, keepers[0], ops.DELETE_SNAPSHOT, arguments, STATUS_HINT)
 
@@ -106,17 +114,18 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
 # Members
 
 
-async def go_back(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def go_back(here: CommandedNode, command: Command, deployment: Deployment) -> RestoreSnapshotReply:
     group, position = local_group(here, command, deployment), _position(command)
     if unfinished(deployment.state) or here.backups.is_saving(deployment.id):
         message = "a backup of the application is being made or restored"
         raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
     restoration = group.home.restore(position, command["source"])
     group.local.tell("an operator has asked to go back to a snapshot")
-    return {**command["reply"], "id": operation_id(group, RESTORE, restoration), "step": "running"}
+    row: RestorePoint = command["reply"]
+    return {**row, "id": operation_id(group, RESTORE, restoration), "step": "running"}
 
 
-async def delete(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def delete(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveSnapshotReply:
     group, position = local_group(here, command, deployment), _position(command)
     store, until = group.local.store, here.clock.now + DELETE_S
     store.forget_failure(DeleteSnapshots)
@@ -126,7 +135,8 @@ async def delete(here: CommandedNode, command: Command, deployment: Deployment) 
         store.change(DeleteSnapshots(group.local.saved.store, _doomed(group, snapshot)))
         await here.tasks.sleep(POLL_S)
     group.local.tell("an operator has removed a kept snapshot")
-    return dict(command["reply"])
+    reply: RemoveSnapshotReply = command["reply"]
+    return reply
 
 
 def _history_host(survey: Survey) -> NodeId:

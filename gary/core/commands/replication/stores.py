@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json, failing_as
+from gary.core.commands.command import failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
 from gary.core.io.snapshot_requests import DeleteSnapshots, DiscardLiveData, ListStores, OpenStore, RemoveStore
@@ -15,6 +16,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.text.shell_commands import shell_command
 from gary.volumes.replication.snapshots import ListedStore, Store
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import StoreList, StoreRow
+
 _NAME = re.compile(r".+@[0-9a-f]{8}")
 """Matches the name of a store. No volume has ``@`` in its name."""
 
@@ -23,7 +27,7 @@ def is_store_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-async def list_stores(here: CommandedNode) -> Json:
+async def list_stores(here: CommandedNode) -> StoreList:
     """Return the fields that describe the stores in the response to ``gary volumes``."""
     try:
         return {"stores": [_row(here, each) for each in await here.tasks.io(ListStores())]}
@@ -86,7 +90,7 @@ def _name(store: Store) -> str:
     return store_name(store.application, store.group)
 
 
-def _row(here: CommandedNode, listed: ListedStore) -> Json:
+def _row(here: CommandedNode, listed: ListedStore) -> StoreRow:
     store = listed.store
     newest = max(listed.snapshots, key=lambda snapshot: snapshot.written_bytes, default=None)
     return {

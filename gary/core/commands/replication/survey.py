@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import ask_all
@@ -32,6 +32,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
+    from gary.protocol.replies.replication import GroupReportsReply
 
 STATUS_HINT = "'gary status' shows the state of the copies"
 
@@ -88,7 +89,7 @@ class Survey:
         return sorted(found, key=lambda copy: copy[1].position, reverse=True)
 
 
-async def report_groups(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def report_groups(here: CommandedNode, command: Command, deployment: Deployment) -> GroupReportsReply:
     return {"groups": {id: encode(own_report(group)) for id, group in here.replicator.groups(deployment.id).items()}}
 
 
@@ -129,7 +130,9 @@ def _slots_by_group(state: State) -> dict[str, tuple[Slot, ...]]:
     return current | {id: entry.slots for id, entry in state.group_entries.items() if id not in current}
 
 
-def _reports_about(here: CommandedNode, group: str, answers: Mapping[NodeId, Json]) -> dict[NodeId, MemberReport]:
+def _reports_about(
+    here: CommandedNode, group: str, answers: Mapping[NodeId, GroupReportsReply]
+) -> dict[NodeId, MemberReport]:
     reports = {}
     for node, answer in sorted(answers.items()):
         groups = answer.get("groups")

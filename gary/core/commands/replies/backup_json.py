@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from gary.core.backups.coverage import left_out, stopping_services
-from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_history import (
@@ -23,20 +23,32 @@ from gary.model.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
 from gary.spec.repositories import Backend, backend_of
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import (
+        BackupStatus,
+        LastCheck,
+        PastBackup,
+        ReplacedSnapshot,
+        RestoreFailure,
+        SetAsideRow,
+        StatusOfBackups,
+    )
 
-def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) -> Json:
+
+def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) -> StatusOfBackups:
     """Return the ``backup`` and ``restore`` fields of a status, each only if it applies."""
     if (backup := backup_of(state)) is None:
         return {}
     record, next_s = last_record(state, backup), due_at_s(backup, now_s, now_s)
-    good = check = None
+    good: PastBackup | None = None
+    check: LastCheck | None = None
     if record is not None and record.check.number:
         age = round(check_age_s(record, now_s))
         check = {"started_at": record.check.at_s, "age_s": age, "damage": record.check.damage}
     if record is not None and record.good:
         age = round(age_s(record, now_s))
         good = {"id": record.good, "started_at": record.good_date_s, "age_s": age, "size_bytes": record.size_bytes}
-    status = {
+    status: BackupStatus = {
         "repository": backup.repository,
         "schedule": backup.schedule,
         "timezone": backup.timezone.name,
@@ -51,11 +63,11 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
     return {"backup": status, **_restore_status(state, names)}
 
 
-def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
+def _restore_status(state: State, names: Callable[[NodeId], str]) -> StatusOfBackups:
     if (restore := restores.restore_of(state)) is None:
         return {}
     pending, records = restores.unfinished(state), restores.records(state)
-    failures = []
+    failures: list[RestoreFailure] = []
     for record in records:
         own = [promise.slot for promise in state.promises_of(record.node) if promise.slot in pending]
         missing = restores.missing_files(state, record.node)
@@ -65,13 +77,13 @@ def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
             for slot, reason, is_retried in (*retried, *((slot, why, False) for slot, why in record.failed))
             if slot in own
         ]
-    set_aside = [
+    set_aside: list[SetAsideRow] = [
         {"node_name": names(record.node), "name": name, "is_partial": is_partial}
         for record in records
         for kept, is_partial in ((record.set_aside, False), (record.partial, True))
         for name in kept
     ]
-    snapshots = [
+    snapshots: list[ReplacedSnapshot] = [
         {
             "node_name": names(record.node),
             "slot": kept.slot,
@@ -82,8 +94,17 @@ def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
         for kept in record.kept
     ]
     clashing = sorted(slot for node in state.holders for slot in restores.clashing_slots(state, node))
-    progress = {"waiting": list(pending), "needs_host": clashing, "failures": failures, "set_aside": set_aside}
-    return {"restore": {"id": restore.id, "backup": restore.backup, **progress, "snapshots": snapshots}}
+    return {
+        "restore": {
+            "id": restore.id,
+            "backup": restore.backup,
+            "waiting": list(pending),
+            "needs_host": clashing,
+            "failures": failures,
+            "set_aside": set_aside,
+            "snapshots": snapshots,
+        }
+    }
 
 
 def deploy_notes(old: Spec | None, new: Spec) -> list[str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json, save
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import forward
@@ -19,8 +21,11 @@ from gary.model.identity import Slot
 from gary.model.problem_codes import ProblemCode
 from gary.protocol import operations as ops
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import AcceptReply
 
-async def accept(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def accept(here: CommandedNode, command: Command, deployment: Deployment) -> AcceptReply:
     """Pass the command to the host with the replica's data, which alone has looked at it."""
     check_not_expelled(here)
     state, names = deployment.state, here.cluster.display_name
@@ -39,7 +44,7 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
     return await forward(here, deployment, node, ops.ACCEPT_FINDINGS, arguments, "see 'gary status'")
 
 
-async def _accept_low_memory(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:
+async def _accept_low_memory(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> AcceptReply:
     """Let the slot, and those that run with it, start on their next host however little memory that has."""
     if command.has_flag("empty"):
         message = "cannot accept missing data and low memory at once"
@@ -57,7 +62,7 @@ async def _accept_low_memory(here: CommandedNode, command: Command, deployment: 
     return _reply(here, slot, [(ProblemCode.WAITING_FOR_MEMORY, cause)])
 
 
-async def accept_findings(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def accept_findings(here: CommandedNode, command: Command, deployment: Deployment) -> AcceptReply:
     gate, slot = deployment.data_gate, command["slot"]
     await gate.look()  # The data may be back, or may have gone since the operator read the status.
     services = services_of(deployment.state, [slot])
@@ -75,7 +80,7 @@ async def accept_findings(here: CommandedNode, command: Command, deployment: Dep
     return _reply(here, slot, [(each.code, each.cause) for each in accepted])
 
 
-def _reply(here: CommandedNode, slot: Slot, accepted: list[tuple[str, str]]) -> Json:
+def _reply(here: CommandedNode, slot: Slot, accepted: list[tuple[str, str]]) -> AcceptReply:
     return {
         "slot": slot,
         "node": here.node,

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.data_mounts import omitted_mounts
 from gary.core.deployments.volumes.move_records import DataMove, MoveResult, MoveStage
 from gary.model.identity import NodeId
-from gary.volumes.base import DataMount
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import MoveProgressReply, MoveRow
 
 _STEPS = {
     MoveStage.COPYING: "copying",
@@ -26,11 +27,11 @@ def move_row(
     view: ClusterView,
     names: Callable[[NodeId], str],
     move: DataMove,
-    progress: Mapping[str, Any] | None = None,
-) -> Json:
+    progress: MoveProgressReply | None = None,
+) -> MoveRow:
     """Return the description of ``move``. ``progress`` is its target's unchecked report on the move that it copies."""
     step, reason = _step(state, move, names(move.target))
-    report = progress if progress is not None and progress.get("move") == move.id else {}
+    report: MoveProgressReply = progress if progress is not None and progress.get("move") == move.id else {}
     copied_bytes, reply = report.get("copied_bytes"), state.data_moves.reply(move)
     needed = {"copying": (move.source, move.target), "stopped": (move.source, move.target), "failed": (), "done": ()}
     return {
@@ -44,7 +45,14 @@ def move_row(
         "size_bytes": sum(found.size_bytes for found in move.data),
         "copied_bytes": copied_bytes if isinstance(copied_bytes, int) else None,
         "data": [
-            {**_mount(found.mount), "volume": found.volume, "size_bytes": found.size_bytes} for found in move.data
+            {
+                "kind": found.mount.kind.value,
+                "name": found.mount.name,
+                "slot": found.mount.slot,
+                "volume": found.volume,
+                "size_bytes": found.size_bytes,
+            }
+            for found in move.data
         ],
         "left_out": [
             {"slot": mount.slot, "name": mount.name, "reason": mount.reason}
@@ -52,10 +60,6 @@ def move_row(
         ],
         "set_aside": [] if reply is None else list(reply.set_aside),
     }
-
-
-def _mount(mount: DataMount) -> Json:
-    return {"kind": mount.kind.value, "name": mount.name, "slot": mount.slot}
 
 
 def _step(state: State, move: DataMove, target: str) -> tuple[str, str]:

@@ -5,10 +5,9 @@ Any member takes the operator's commands, and forwards them to the node that has
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import asdict
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, TypeVar
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -36,13 +35,25 @@ from gary.protocol.operations import Operation
 from gary.spec import Mode
 from gary.transfer.base import Ticket
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import (
+        BeginMoveReply,
+        DataCapacityReply,
+        DataTicketReply,
+        MoveProgressReply,
+        MoveReply,
+        MoveRow,
+        MovesReply,
+    )
+
+R = TypeVar("R")
 _STATUS_HINT = "'gary status' shows the state of each replica"
 
 
 # Operators
 
 
-async def move(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def move(here: CommandedNode, command: Command, deployment: Deployment) -> MoveReply:
     """Begin a move, or report the one that is in progress. While the data is being measured, ask for a retry."""
     state, names = deployment.state, here.cluster.display_name
     check_not_expelled(here)
@@ -67,7 +78,7 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
     return await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments)
 
 
-async def cancel(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def cancel(here: CommandedNode, command: Command, deployment: Deployment) -> MoveRow:
     state, name = deployment.state, command["slot"]
     if (slot := _replicated_slot(state, name)) is not None:
         return await _forward(here, deployment, home_of(state, slot) or here.node, ops.END_MOVE, {"slot": slot})
@@ -76,7 +87,7 @@ async def cancel(here: CommandedNode, command: Command, deployment: Deployment) 
     return await _forward(here, deployment, move.source, ops.END_MOVE, arguments)
 
 
-async def moves(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def moves(here: CommandedNode, command: Command, deployment: Deployment) -> MovesReply:
     """Reply with the latest move from each node of each group, and the progress of those that are copying."""
     targets = {move.target for move in deployment.state.data_moves.unanswered if move.target in here.cluster.alive}
     reports = await ask_all(here, sorted(targets), ops.MOVE_PROGRESS, {"deployment": deployment.id})
@@ -86,8 +97,8 @@ async def moves(here: CommandedNode, command: Command, deployment: Deployment) -
 
 
 async def _forward(
-    here: CommandedNode, deployment: Deployment, source: NodeId, operation: Operation, arguments: Json
-) -> Json:
+    here: CommandedNode, deployment: Deployment, source: NodeId, operation: Operation[R], arguments: Json
+) -> R:
     slot = arguments["slot"]
     name = here.cluster.display_name(source)
     if source not in here.cluster.alive:
@@ -99,15 +110,15 @@ async def _forward(
 
 
 def _row(
-    here: CommandedNode, deployment: Deployment, move: DataMove, progress: Mapping[str, Any] | None = None
-) -> Json:
+    here: CommandedNode, deployment: Deployment, move: DataMove, progress: MoveProgressReply | None = None
+) -> MoveRow:
     return move_row(deployment.state, deployment.view(), here.cluster.display_name, move, progress)
 
 
 # The source
 
 
-async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> BeginMoveReply:
     slot, to = _slot_named(deployment.state, command["slot"]), command["to"] or ""
     if (group := replicated_group(here, deployment, slot)) is not None:
         return begin_handover(here, group, to, is_dry_run=command["dry_run"])
@@ -132,7 +143,7 @@ def _reason_not_to_begin(here: CommandedNode, deployment: Deployment, move: Data
     return reason_not_to_begin(deployment, move)
 
 
-async def end(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def end(here: CommandedNode, command: Command, deployment: Deployment) -> MoveRow:
     slot = _replicated_slot(deployment.state, command["slot"])
     if slot is not None and (group := replicated_group(here, deployment, slot)) is not None:
         return cancel_handover(group)
@@ -143,7 +154,7 @@ async def end(here: CommandedNode, command: Command, deployment: Deployment) -> 
     return _row(here, deployment, next((other for other in deployment.state.sends if other.id == move.id), move))
 
 
-async def ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def ticket(here: CommandedNode, command: Command, deployment: Deployment) -> DataTicketReply:
     wanted = (command["move"], here.node, command.asker)
     move = next((m for m in deployment.state.data_moves.unanswered if (m.id, m.source, m.target) == wanted), None)
     if move is None:
@@ -156,14 +167,14 @@ async def ticket(here: CommandedNode, command: Command, deployment: Deployment) 
 # The target
 
 
-async def capacity(here: CommandedNode, command: Command) -> Json:
+async def capacity(here: CommandedNode, command: Command) -> DataCapacityReply:
     return {"free_bytes": await here.tasks.io(CheckDataHost())}
 
 
-async def progress(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def progress(here: CommandedNode, command: Command, deployment: Deployment) -> MoveProgressReply:
     if (receiver := here.moves.receiver(deployment.id)) is None:
         return {}
-    report = {"move": receiver.id, "error": receiver.error, "missing": receiver.missing_content()}
+    report: MoveProgressReply = {"move": receiver.id, "error": receiver.error, "missing": receiver.missing_content()}
     return {**report, "copied_bytes": await here.tasks.io(CountCopied(receiver.id))}
 
 

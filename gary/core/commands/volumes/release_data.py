@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from gary import spec as specs
-from gary.core.commands.command import Command, Json, save
+from gary.core.commands.command import Command, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
@@ -31,8 +32,11 @@ from gary.spec import Mount
 from gary.spec.host_data import UNKNOWN, has_initial_contents
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import LeftBehind, ReleaseReply
 
-async def unbind(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def unbind(here: CommandedNode, command: Command, deployment: Deployment) -> ReleaseReply:
     """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
     service, _, replica = command["slot"].partition("/")
     slot = find_slot(deployment.state, deployment.view(), here.cluster.display_name, service, replica)
@@ -58,7 +62,7 @@ def _check_no_copy(here: CommandedNode, deployment: Deployment, survey: Survey) 
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
-async def _release(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:
+async def _release(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> ReleaseReply:
     state = deployment.state
     situation = deployment.situation()
     if slot not in situation and slot not in stored_data(state) and slot not in stopped_slots(state):
@@ -71,7 +75,7 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
         _check_releasable(here, deployment, situation[slot])
     check_not_expelled(here)
     sharing = _slots_with_same_data(state, slot)
-    answer: Json = {
+    answer: ReleaseReply = {
         "released": slot,
         "to": here.cluster.display_name(to) if to else None,
         "left": _data_left_behind(here, state, (slot, *sharing)),
@@ -131,7 +135,7 @@ def _slots_with_same_data(state: State, slot: Slot) -> list[Slot]:
     return [other for other in together if not written.isdisjoint(stored[other].sources)]
 
 
-def _data_left_behind(here: CommandedNode, state: State, slots: Sequence[Slot]) -> list[Json]:
+def _data_left_behind(here: CommandedNode, state: State, slots: Sequence[Slot]) -> list[LeftBehind]:
     """Return the volumes and paths that the first of ``slots`` with data leaves behind, and the host that has them."""
     home = next(filter(None, map(stored_data(state).get, slots)), None)
     if home is None:  # The slot has not run yet, and a deploy may have given it existing data.

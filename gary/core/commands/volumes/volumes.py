@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
@@ -17,8 +18,11 @@ from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Volume, volume_names
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import RemoveVolumeReply, VolumeRow, VolumesReply
 
-async def volumes(here: CommandedNode, command: Command) -> Json:
+
+async def volumes(here: CommandedNode, command: Command) -> VolumesReply:
     seen = await here.volumes.look(with_sizes=command["sizes"])
     return {
         "volumes": [row for _, row in _rows(here, seen)],
@@ -27,7 +31,7 @@ async def volumes(here: CommandedNode, command: Command) -> Json:
     }
 
 
-async def remove(here: CommandedNode, command: Command) -> Json:
+async def remove(here: CommandedNode, command: Command) -> RemoveVolumeReply:
     name = command["volume"]
     await (remove_store if is_store_name(name) else _remove_volume)(here, name)
     return {"removed": name}
@@ -54,7 +58,7 @@ async def _remove_volume(here: CommandedNode, name: str) -> None:
         here.volume_is_gone(volume.labels.deployment, volume.application, volume.labels.slot)
 
 
-def _rows(here: CommandedNode, seen: VolumesSeen) -> Iterable[tuple[Volume, Json]]:
+def _rows(here: CommandedNode, seen: VolumesSeen) -> Iterable[tuple[Volume, VolumeRow]]:
     """Yield each volume that Gary created, with its table row. Other volumes on the same engine are skipped."""
     for runtime, volumes in sorted(seen.found.items()):
         for volume in volumes:
@@ -73,7 +77,7 @@ def _is_known(here: CommandedNode, volume: Volume) -> bool:
     return volume.name in names_of(sources, volume.application)
 
 
-def _row(here: CommandedNode, runtime: str, volume: Volume) -> Json:
+def _row(here: CommandedNode, runtime: str, volume: Volume) -> VolumeRow:
     """A volume's labels name the application that has created it. Another one may use it now."""
     own = here.deployments.get(_deployment_of(here, volume))
     others = (each for _, each in sorted(here.deployments.items()) if _mounts(each.state, volume))

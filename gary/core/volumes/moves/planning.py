@@ -18,6 +18,8 @@ from gary.core.volumes.moves.target_choice import move_targets, reason_for_no_ta
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.protocol import operations as ops
+from gary.protocol.reading import read_or_none
+from gary.protocol.replies.volumes import DataCapacityReply
 from gary.volumes.base import DataKind, FoundData
 
 REPLY_S = 5.0
@@ -88,12 +90,12 @@ class Planner:
 
     async def _lack_of_space(self, node: NodeId, size_bytes: int) -> str:
         try:
-            free = (await self._node.tasks.call(node, ops.DATA_CAPACITY, {}, REQUEST_TIMEOUT_S)).get("free_bytes")
+            reply = await self._node.tasks.call(node, ops.DATA_CAPACITY, {}, REQUEST_TIMEOUT_S)
         except CommandError as error:
             return error.message
-        if not isinstance(free, int):
+        if read_or_none(DataCapacityReply, reply) is None:
             return "it sent an invalid reply"
-        if free < size_bytes:
+        if (free := reply["free_bytes"]) < size_bytes:
             return f"the volumes need {size_bytes / 1e6:,.0f} MB, but {max(0, free) / 1e6:,.0f} MB is free"
         return ""
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from gary.core.backups.job import Job
 from gary.core.backups.planning import data_of
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.drills.data.sources import DrillSource, find_data, slots_with_data
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
@@ -17,8 +17,13 @@ from gary.core.replication.operations import SnapshotHold
 from gary.model.errors import CommandError
 from gary.model.identity import Slot, slot_order
 from gary.protocol import operations as ops
+from gary.protocol.reading import read_or_none
+from gary.protocol.replies.drills import MeasureLiveReply
 from gary.spec import PartKind
 from gary.volumes.base import DataKind, DataMount, FoundData
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.drills import ComparedData
 
 MEASURE_S_MAX = 120.0
 
@@ -38,7 +43,7 @@ class Measured:
     failures: dict[Slot, str] = field(default_factory=dict)
 
 
-async def measure_here(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def measure_here(here: CommandedNode, command: Command, deployment: Deployment) -> MeasureLiveReply:
     """Reply with the sizes of the data that this node serves.
 
     Replicated data is measured in a new snapshot, because a reader of the live data could delay a handover.
@@ -80,11 +85,11 @@ async def measure_everywhere(here: CommandedNode, deployment: Deployment) -> Mea
     return measured
 
 
-def _sizes_in(reply: Json) -> dict[DataMount, Size] | None:
-    if not isinstance(rows := reply.get("data"), list):
+def _sizes_in(reply: MeasureLiveReply) -> dict[DataMount, Size] | None:
+    if (valid := read_or_none(MeasureLiveReply, reply)) is None:
         return None
     sizes = {}
-    for row in rows:
+    for row in valid["data"]:
         match row:
             case [str(kind), str(name), str(slot), int(size_bytes), int(files), *_] if kind in list(DataKind):
                 sizes[DataMount(DataKind(kind), name, slot)] = Size(size_bytes, files)
@@ -93,13 +98,16 @@ def _sizes_in(reply: Json) -> dict[DataMount, Size] | None:
     return sizes
 
 
-async def compare(here: CommandedNode, original: Deployment, drill: Deployment, source: DrillSource) -> list[Json]:
+async def compare(
+    here: CommandedNode, original: Deployment, drill: Deployment, source: DrillSource
+) -> list[ComparedData]:
     """Return a row for each restored or live volume and path, under the original's names.
 
     A size is None if that side has no such data, or for the reason in ``unavailable``.
     """
     both = await here.tasks.all_of({each: measure_everywhere(here, each) for each in (original, drill)})
-    live, restored, rows = both[original], both[drill], list[Json]()
+    live, restored = both[original], both[drill]
+    rows: list[ComparedData] = []
     mounts = {*live.sizes, *(data_of(part).mount for part in source.parts if part.kind is not PartKind.DUMP)}
     for mount in sorted(mounts, key=lambda each: (slot_order(each.slot), each)):
         own = source.mount_in_drill(mount)
