@@ -64,9 +64,9 @@ def _blaming_responses(run: Callable[..., None]) -> Callable[..., None]:
     """If the command fails because of a malformed response, report that response instead of a traceback."""
 
     @functools.wraps(run)
-    def blaming(**arguments: Any) -> None:
+    def blaming(*given: Any, **arguments: Any) -> None:
         try:
-            run(**arguments)
+            run(*given, **arguments)
         except MISREADINGS:
             if "context" in arguments and (agent := arguments["context"].meta.get(CLIENT)):
                 agent.check_responses()
