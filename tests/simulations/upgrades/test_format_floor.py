@@ -191,13 +191,27 @@ def test_a_database_that_was_stopped_before_the_upgrade_waits_until_the_operator
     scale_database(cluster, others[0], 1)
     cluster.run(120.0)
     assert "db/1" not in cluster.running()
-    problems = cluster.answer(others[0], "status", {"app": "shop"})["problems"]
-    assert "gary release shop/db/1 --to HOST" in str(problems)
+    waiting, *_ = cluster.answer(others[0], "status", {"app": "shop"})["slots"]
+    assert "gary release shop/db/1 --to HOST" in waiting["reason"]
 
     install(cluster, [home])
     cluster.answer(others[0], "release", {"app": "shop", "slot": "db/1", "to": home.name})
     cluster.run(30.0)
     assert (database(cluster), is_whole(cluster, home)) == (home, True)
+
+
+def test_only_the_replicas_that_were_scaled_down_before_the_upgrade_wait_and_start_where_they_wait_if_told_to() -> None:
+    shards = replace(DB, replicas=2, share_data=False)
+    cluster = settled(unfinished(formats.FIRST), replace(SHOP, services=(shards,)))
+    home = database(cluster)
+    scale_database(cluster, home, 1)
+    install(cluster, cluster.hosts)
+    assert cluster.deploy(home, replace(SHOP, services=(replace(shards, replicas=3),))).error is None
+    cluster.run(30.0)
+    assert {"db/1", "db/2", "db/3"} - cluster.running().keys() == {"db/2"}
+    (waiting,) = state_on(home).active_promises["db/2"]
+    cluster.answer(home, "release", {"app": "shop", "slot": "db/2", "to": waiting.node})
+    assert cluster.run_until(lambda: "db/2" in cluster.running(), 30.0)
 
 
 @pytest.mark.parametrize("index", range(3))

@@ -48,7 +48,7 @@ def misplaced_data(
     if _has_unrecorded_data(state, slot):
         cause = "it was stopped before Gary recorded where data is; find its host with 'gary volumes', and run"
         release = shell_command("gary release {}/{} --to HOST", state.name, slot)
-        return MissingContent(f"{cause}: {release}", is_failing=True)
+        return MissingContent(f"{cause}: {release}")
     if _is_in_other_store(state, here.node, slot, names):
         return MissingContent("waiting until data is moved out of replicated storage")
     moving = (state.recorded_homes.get(each) for move in stopping_moves(state, here.node) for each in move.slots)
