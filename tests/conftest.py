@@ -20,6 +20,7 @@ from gary.cli import OBJECTS_PER_COLLECTION
 from gary.cli.access.key_file import VARIABLE
 from tests.examples import EXAMPLES
 from tests.gate import pytest_itemcollected  # noqa: F401 (a hook)
+from tests.private_mounts import make_mounts_private
 
 SLOWEST = ("test_emulated_host", "test_programs", "test_short_run", "test_failover", "test_upgrading")
 """The engine tests that start first, so that no worker is left idle at the end."""
@@ -30,8 +31,9 @@ settings.load_profile("gary")
 
 
 def pytest_configure() -> None:
-    """Let the tests' commands be interrupted. They would inherit a background job's ignored SIGINT."""
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+    """Let the tests' commands be interrupted, and let that leave no mounts behind."""
+    make_mounts_private()
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # They would inherit that from a background job.
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 

@@ -37,13 +37,13 @@ class SampleProject:
 
     def run_module(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run ``python -m`` in its own process group, and return its exit code and its combined output."""
-        return self._run(sys.executable, "-m", *arguments)
+        return self.run(sys.executable, "-m", *arguments)
 
     def _git(self, *arguments: str) -> None:
-        done = self._run("git", *arguments)
+        done = self.run("git", *arguments)
         assert done.returncode == 0, done.stdout
 
-    def _run(self, *command: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *command: str) -> subprocess.CompletedProcess[str]:
         # The variables of the outer make, pytest and Git must not reach the inner ones.
         environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         return subprocess.run(

@@ -46,7 +46,7 @@ for number in itertools.count():
 
 @contextmanager
 def writing(data: Path, program: str) -> Iterator[None]:
-    command = [sys.executable, "-c", program]
+    command = ["setpriv", "--pdeathsig=KILL", sys.executable, "-c", program]
     with subprocess.Popen(command, cwd=data, stdout=subprocess.PIPE, start_new_session=True) as writer:
         try:
             assert writer.stdout is not None
