@@ -337,3 +337,21 @@ def test_of_two_candidates_that_stand_at_the_same_time_one_wins_the_first_electi
     world.cluster.kill(old)
     new = world.until_served(but=old)
     assert group_on(new).local.record.term.number == term.number + 1
+
+
+def test_a_deposed_home_keeps_the_fence_and_the_writes_of_a_container_that_its_engine_does_not_list():
+    world = Replicated()
+    cluster, former = world.cluster, world.deploy(database())
+    cluster.run(15.0)
+    cluster.stop(former)
+    home = world.until_served(90.0, but=former)
+    former.engine_error_chance = 1.0
+    cluster.start(former)
+    assert not cluster.run_until(lambda: world.serving() != [home], 10.0)
+    assert former.name in cluster.running()["web/1"]
+
+    former.engine_error_chance, unlisted_until_s = 0.0, cluster.clock.now
+    assert cluster.run_until(lambda: not live_data(former), 90.0)
+    kept = (run for runs in snapshots(former).values() for run in runs if run.host == former.name)
+    assert max(run.until_s for run in kept) >= unlisted_until_s
+    assert world.safely.violations == []
