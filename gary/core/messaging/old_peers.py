@@ -7,6 +7,9 @@ The two sides' documents then drift apart although both are up. The old side can
 while a member is refused (``ClusterView.refused_members``), it starts no replica and takes no floating address that
 the old side may have started or taken. It also accepts no command that changes the deployment.
 
+An old member that returns does not learn that its replicas were replaced, and runs them again, as during a partition.
+The replacements stay, because this side cannot learn whether the old member's containers work (rule 5).
+
 A peer is judged by its last profile, also while it is down. One whose profile has not arrived yet is not refused:
 the profile follows within a few round trips, and a member that has not synced waits longer than that.
 """

@@ -17,7 +17,7 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.releases.archive import releases
 from tests.simulations.floating import Site, service
-from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.replicated import Replicated, database, live_data, snapshots
 from tests.simulations.support import app, cluster_of, first_of, is_whole, runs, settled
 
 pytestmark = pytest.mark.long
@@ -155,6 +155,53 @@ def test_an_old_node_that_is_down_holds_nothing_up() -> None:
     assert cluster.run_until(lambda: runs(cluster, 6), 60.0)
     cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 7}})
     assert cluster.run_until(lambda: runs(cluster, 7), 30.0)
+
+
+@pytest.mark.parametrize(("partition", "copies"), [(Partition.HEAL, 2), (Partition.HOLD, 1)])
+def test_an_old_node_that_returns_runs_its_replica_a_second_time_only_under_heal(
+    partition: Partition, copies: int
+) -> None:
+    cluster = settled(cluster_of(3, 1), app(3, partition=partition))
+    new, _, old = cluster.hosts
+    change(cluster, OLD, old)
+    cluster.kill(old)
+    cluster.run(40.0)
+    cluster.start(old)
+    cluster.run(40.0)
+    assert max(map(len, cluster.running().values())) == copies
+    assert [each["code"] for each in cluster.answer(new, "status", {"app": "shop"})["problems"]] == ["node_too_old"]
+    change(cluster, PRESENT, old)
+    upgrade_heals(cluster, 3, [])
+
+
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HEAL])
+def test_copies_of_an_old_homes_data_are_reported_as_late_and_a_failover_loses_no_write_for_good(
+    partition: Partition,
+) -> None:
+    site = Replicated()
+    cluster, old = site.cluster, site.deploy(database(partition))
+    new = next(host for host in cluster.hosts if host is not old)
+
+    def group() -> Any:
+        return cluster.answer(new, "status", {"app": "shop"})["replication"][0]
+
+    cluster.run(30.0)
+    change(cluster, OLD, old)
+    cluster.run(60.0)
+    assert [(each["is_late"], each["age_s"] >= 60) for each in group()["copies"]] == [(True, True)] * 2
+    cluster.kill(old)
+    lost_at_s = cluster.clock.now
+    cluster.run(40.0)
+    assert bool(site.serving()) is (partition is Partition.HEAL)
+
+    cluster.start(old)
+    assert not cluster.run_until(lambda: len(site.serving()) > 1, 30.0)
+    change(cluster, PRESENT, old)
+    cluster.run(30.0)
+    own = (run for runs in snapshots(old).values() for run in runs if run.host == old.name)
+    assert max(run.until_s for run in own) > lost_at_s - 1.0
+    assert any(old.name in each["hosts"] for each in group()["kept"]) is (partition is Partition.HEAL)
+    assert site.safely.violations == []
 
 
 @pytest.mark.parametrize("is_home_old", [False, True])
