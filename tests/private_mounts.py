@@ -1,6 +1,6 @@
 """Give a test process its own mount namespace, so that its mounts end with it.
 
-A fixture cannot ensure that. After Ctrl-C, pytest-xdist interrupts a worker's teardown after 5 s, and kills it after 10.
+A fixture cannot ensure that: after Ctrl-C, pytest-xdist kills a worker that has not finished its teardown within 10 s.
 """
 
 import ctypes
