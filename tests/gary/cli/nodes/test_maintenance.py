@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import gary
 
 DRAINED = {"node": "ab", "name": "n1", "drained": True, "staying": [{"application": "shop", "slot": "db/1"}]}
@@ -24,8 +25,9 @@ def test_drain_prints_its_progress_and_the_replicas_that_stay(agent: AgentDouble
 
 
 def test_nodes_tells_a_drained_node_from_one_that_leaves(agent: AgentDouble, commands: PreparedCommands) -> None:
-    node = {"status": "alive", "accepting": False, "containers_max": 100}
-    commands.answers = {"nodes": {"nodes": [{**node, "name": "n1", "drained": True}, {**node, "name": "n2"}]}}
+    commands.answers = {
+        "nodes": {"nodes": [a_node("n1", accepting=False, drained=True), a_node("n2", accepting=False)]}
+    }
     _, _, first, second, *_ = gary(agent, "nodes").stdout.splitlines()
     assert "alive, drained" in first
     assert "alive, draining" in second

@@ -16,6 +16,7 @@ from gary.cli.status.stats_output import stats_page
 from gary.cli.times import parse_time_s
 from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import an_event
 from tests.gary.cli.support import WHOLE, a_slot, a_status, gary
 
 A, B = "a" * 32, "b" * 32
@@ -23,14 +24,19 @@ NODES = {"nodes": [{"node": A, "name": "zeta", "status": "alive"}, {"node": B, "
 NOON_S = 1_772_366_400
 LINE = {"slot": "web/1", "node_name": "zeta", "stream": "stdout", "line": "hello"}
 FIGURES = {"cpu_percent": 12.5, "memory_bytes": 64 << 20, "unavailable": None}
+DOWN = dict.fromkeys(("cpu_percent", "memory_bytes")) | {
+    "node": B,
+    "node_name": "alpha",
+    "unavailable": "the node is down",
+}
 USAGE = {
     "replicas": [
-        {"slot": "db/1", "service": "db", "node": B, "node_name": "alpha", "unavailable": "the node is down"},
+        {"slot": "db/1", "service": "db", "memory_limit_bytes": None, "pids": None} | DOWN,
         {"slot": "web/1", "service": "web", "node": A, "node_name": "zeta", "memory_limit_bytes": 256 << 20, "pids": 3}
         | FIGURES,
     ],
     "hosts": [
-        {"node": B, "node_name": "alpha", "unavailable": "the node is down"},
+        {"cpus": None, "memory_total_bytes": None} | DOWN,
         {"node": A, "node_name": "zeta", "cpus": 4, "memory_total_bytes": 1 << 30} | FIGURES,
     ],
 }
@@ -111,7 +117,7 @@ def test_people_see_node_names_in_global_slots_and_json_keeps_the_ids(
         "nodes": NODES,
         "status": a_status("whole", *slots),
         "logs": [LINE | {"slot": f"probe/{B}", "line": f"probe/{A}"}, LINE | {"slot": f"probe/{A}"}],
-        "events": [{"at": 1.0, "deployment": "shop", "slot": f"probe/{A}", "message": f"waiting for probe/{B}"}],
+        "events": [an_event(f"waiting for probe/{B}", deployment="shop", slot=f"probe/{A}")],
         "release": CommandError(ErrorCode.CONFLICT, f"cannot release probe/{A}", f"see 'gary logs shop/probe/{A}'"),
     }
     status = gary(agent, "status", "shop", "-v").stdout
@@ -166,10 +172,10 @@ def test_stats_of_a_service_streams_its_replicas_and_hosts_until_the_application
 
 
 def test_live_stats_keep_the_busiest_replicas_if_the_terminal_is_too_low() -> None:
-    replicas = [{"slot": f"web/{number}", **FIGURES, "cpu_percent": number} for number in range(50)]
-    console = Console(width=100)
+    replicas = [{**USAGE["replicas"][1], "slot": f"web/{number}", "cpu_percent": number} for number in range(50)]
+    shop, console = {"name": "shop", "replicas": replicas, "unavailable": None}, Console(width=100)
     with console.capture() as page:
-        console.print(stats_page({"applications": [{"name": "shop", "replicas": replicas}], **USAGE}, 20))
+        console.print(stats_page({"applications": [shop], "unanswered": [], "withheld": [], **USAGE}, 20))
     assert len(page.get().splitlines()) < 20
     assert [word in page.get() for word in ("web/49", "web/40", "zeta", "41 more replicas")] == [
         True,
