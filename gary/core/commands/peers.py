@@ -5,7 +5,6 @@ The replies are not checked against their types. See ``gary.protocol.reading`` b
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
@@ -17,6 +16,7 @@ from gary.core.messaging.stream_batches import Unpacker
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
+from gary.model.versions import release_of
 from gary.protocol.operations import Operation
 
 REPLY_WAIT_S = 1.0
@@ -100,13 +100,10 @@ async def read_items(
     unpack(await here.tasks.stream(node, operation, arguments, FIRST_ITEM_WAIT_S, unpack, room))
 
 
-def older_version(here: CommandedNode, node: NodeId, error: CommandError, since: tuple[int, int]) -> str:
-    """Return the Gary version of ``node`` if that explains ``error``, or else an empty string.
+def older_version(here: CommandedNode, node: NodeId, error: CommandError, since: tuple[int, int]) -> bool:
+    """Whether the Gary version of ``node`` explains ``error``.
 
     ``since`` is the first version with the operation. Every release refuses an operation that it does not know.
     """
     profile = here.cluster.profile(node)
-    found = None if profile is None else re.fullmatch(r"([0-9]{1,9})\.([0-9]{1,9})\b.*", profile.version)
-    if error.code is not ErrorCode.REFUSED or found is None:
-        return ""
-    return found[0] if (int(found[1]), int(found[2])) < since else ""
+    return error.code is ErrorCode.REFUSED and profile is not None and () < release_of(profile.version) < since
