@@ -90,7 +90,9 @@ class Deployment:
         self._renumbering = Renumbering(id, here)
         self._drains = Drains(id, here, self.sync, self.view, lambda: self.network_state)
         self.recruitment = Recruitment(id, here, self._renumbering, self.sync)
-        self.local_slots: SlotSupervisor = SlotSupervisor(id, here, self.sync, self._drains, self._renumbering)
+        self.local_slots: SlotSupervisor = SlotSupervisor(
+            id, here, self.sync, self._drains, self._renumbering, self.view
+        )
         self.handover = self.local_slots.handover
         self.memory = ReplicaMemory(
             id, here, self.sync, self.view, self.local_slots.newcomers, self.local_slots.starting_first

@@ -6,14 +6,12 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import container_name, kept_hostname
-from gary.core.deployments.containers.reconciler import (
-    Start,
-    Stop,
-)
+from gary.core.deployments.containers.launch_facts import LaunchFacts
+from gary.core.deployments.containers.launch_gate import Clearance
+from gary.core.deployments.containers.reconciler import Stop
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.volumes.data_check import missing_data
 from gary.model.identity import DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, Labels, StartRequest
 from gary.spec import Service
@@ -42,32 +40,28 @@ class ContainerOperations:
         Its logs must not overwrite the saved logs of a real failure.
         """
 
-    def perform(self, state: State, operation: Start | Stop) -> None:
-        """Ask the engine to start or stop a container, and mark its slot as busy."""
-        match operation:
-            case Start(slot, service):
-                promise = state.promise(self._node.node, slot)
-                runtime = self._node.engines.runtime_for(service)
-                if promise is None or runtime is None or missing_data(self._node, self._id, state, slot, service):
-                    return
-                self.busy.add(slot)
-                self.without_data.discard(slot)
-                request = self.request(state, slot, service, promise.generation)
-                self._node.supply.launch(runtime, self.as_oom_victim(request) if slot in self.newcomers else request)
-            case Stop(container, has_grace, keeps):
-                self.busy.add(container.labels.slot)
-                self.mark_stopped(container)
-                grace_s = stop_grace_period_s(state, container) if has_grace else 0.0
-                self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s, keeps=keeps)
+    def start(self, cleared: Clearance) -> None:
+        """Start a slot's promised container, and mark the slot as busy."""
+        facts = cleared.facts
+        self.busy.add(facts.slot)
+        self.without_data.discard(facts.slot)
+        request = self.request(facts, facts.own.generation)
+        cleared.launch(self.as_oom_victim(request) if facts.slot in self.newcomers else request)
 
-    def create(self, state: State, start: Start, *, is_first: bool) -> None:
+    def create(self, cleared: Clearance, *, is_first: bool) -> None:
         """Create a slot's container without starting it. ``is_first``: its home node must be recorded before that."""
-        promise, runtime = state.promise(self._node.node, start.slot), self._node.engines.runtime_for(start.service)
-        if promise is not None and runtime is not None:
-            self.busy.add(start.slot)
-            self._preparing[start.slot] = is_first
-            request = self.request(state, start.slot, start.service, promise.generation)
-            self._node.supply.launch(runtime, request, only_creates=True)
+        facts = cleared.facts
+        self.busy.add(facts.slot)
+        self._preparing[facts.slot] = is_first
+        cleared.launch(self.request(facts, facts.own.generation), only_creates=True)
+
+    def stop(self, state: State, stop: Stop) -> None:
+        """Stop a container, and mark its slot as busy."""
+        container, slot = stop.container, stop.container.labels.slot
+        self.busy.add(slot)
+        self.mark_stopped(container)
+        grace_s = stop_grace_period_s(state, container) if stop.has_grace else 0.0
+        self._node.engines.stop_container(self._id, slot, container, grace_s, keeps=stop.keeps)
 
     def created(self, slot: Slot, error: str) -> bool:
         """Record that a container creation has finished. Return whether ``create`` had requested it."""
@@ -95,25 +89,18 @@ class ContainerOperations:
             kept = slots.union(container.labels.slot for container in self._node.engines.containers(self._id))
             self._stopped = {slot: run for slot, run in self._stopped.items() if slot in kept}
 
-    def may_start(self, service: Service, attached: NetworkAttachments) -> bool:
-        """Whether this host has the container's image and files, and its network and DNS are ready."""
-        return self._node.supply.check(self._id, service) and self._node.networks.check(self._id, attached.attachments)
-
     def attachments(self, state: State, slot: Slot, service: Service) -> NetworkAttachments:
         """Return how the container of ``slot`` must be connected to networks on this host."""
         return network_attachments(self._id, self._node, state, slot, service)
-
-    def request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
-        """Build the engine's start request for ``slot``, with the container's name, labels and networks."""
-        request = self.unattached_request(state, slot, service, generation)
-        return self.attachments(state, slot, service).applied_to(request)
 
     def as_oom_victim(self, request: StartRequest) -> StartRequest:
         """Let the kernel kill the container first. ``ReplicaMemory`` ends that, and runs only on a measured host."""
         is_measured = self._node.advertising.memory_sample is not None
         return replace(request, is_oom_victim=is_measured and "oom_score_adj" not in dict(request.service.settings))
 
-    def unattached_request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
+    def request(self, facts: LaunchFacts, generation: Generation) -> StartRequest:
+        """Build the engine's start request, with the container's name and labels. The launch adds its networks."""
+        state, slot, service = facts.state, facts.slot, facts.service
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
         name = container_name(state.name, slot, self._node.node, fingerprint)

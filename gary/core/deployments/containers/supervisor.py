@@ -9,7 +9,7 @@ their results. ``container_operations`` calls the engines, ``updates.slot_update
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -19,13 +19,16 @@ from gary.core.deployments.backups.restores import RESTORING, waiting_slots, whi
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.connection_draining import Drains
 from gary.core.deployments.containers.container_operations import ContainerOperations
-from gary.core.deployments.containers.dependencies import awaited_before_start, awaited_stop, is_start_awaited
+from gary.core.deployments.containers.dependencies import is_start_awaited
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.final_exits import record_terminal_status
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.hostnames import follow_hostname
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP, KeptContainers, run_mark
+from gary.core.deployments.containers.launch_facts import FactSource, LaunchFacts
+from gary.core.deployments.containers.launch_gate import Clearance, clear
 from gary.core.deployments.containers.manual_stops import ManualStops, without_false_success
+from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
     Outages,
@@ -36,7 +39,6 @@ from gary.core.deployments.containers.outages import (
 )
 from gary.core.deployments.containers.reconciler import (
     Containers,
-    Start,
     Stop,
     Wanted,
     by_slot,
@@ -47,7 +49,6 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
-from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
@@ -57,7 +58,6 @@ from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.jobs.one_offs import OneOffs
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled
 from gary.core.deployments.jobs.scheduled_slots import ScheduledSlots
-from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.networks.routing import valid_ports
 from gary.core.deployments.networks.traffic_targets import serves
@@ -83,8 +83,7 @@ from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy, wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.core.deployments.volumes.data_check import missing_data
-from gary.core.deployments.volumes.data_moves import awaits_switch, paused_slots
+from gary.core.deployments.volumes.data_moves import paused_slots
 from gary.core.deployments.volumes.data_places import data_on
 from gary.core.deployments.volumes.home_nodes import (
     home_of,
@@ -97,9 +96,8 @@ from gary.core.deployments.volumes.stopped_slots import clear_old_marks, mark_if
 from gary.model import frozen_text
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot, is_one_off, service_of
-from gary.model.reasons import waiting_for
 from gary.runtime.base import Container, ContainerState
-from gary.spec import RestartCondition, Service
+from gary.spec import RestartCondition
 
 if TYPE_CHECKING:
     from gary.core.deployments.containers.take_over import TakeOverSteps
@@ -112,7 +110,13 @@ class SlotSupervisor:
     """
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, sync: DocumentSync, drains: Drains, renumbering: Renumbering
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        sync: DocumentSync,
+        drains: Drains,
+        renumbering: Renumbering,
+        view: Callable[[], ClusterView],
     ) -> None:
         self.restart_states: dict[Slot, RestartState] = {}
         self.stopped_for_now: Mapping[Slot, str] = {}
@@ -121,16 +125,15 @@ class SlotSupervisor:
         self._node = here
         self._sync = sync
         self._drains = drains
-        self._renumbering = renumbering
         self._operations = ContainerOperations(id, here)
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
-        self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
+        self.dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
+        self._facts = FactSource(id, here, sync, renumbering, view, self)
+        self._updater = SlotUpdater(
+            id, here, self._facts, self._operations, self.restart_states, self._schedules.is_running
+        )
         self._outages = Outages(here, lambda: sync.is_synced_with_all)
         self._manual_stops = ManualStops(id, here, self._operations)
-        self._dependencies = DependencyOutages(self.restart_states, self._operations.was_stopped)
-        self._unconfirmed = UnconfirmedSlots(sync.durable_promises)
-        self._ran_on_hold: set[Slot] = set()
-        """The slots that were running while this node was on hold. They are restarted as usual."""
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
@@ -140,7 +143,7 @@ class SlotSupervisor:
         self.freezer = Freezer(id, here)
         self.kept = KeptContainers(id, here)
         self.handover = SlotHandovers(here)
-        self.one_offs = OneOffs(id, here)
+        self.one_offs = OneOffs(id, here, self._facts)
         self.take_over: TakeOverSteps | None = None
         """The steps of a take-over from Docker Compose, while this node performs one."""
 
@@ -156,6 +159,10 @@ class SlotSupervisor:
         """Whether a container is being created, started or stopped."""
         others = (self._updater, self.one_offs, self.take_over)
         return bool(self._operations.busy) or any(each is not None and each.is_busy for each in others)
+
+    @property
+    def take_over_error(self) -> str:
+        return self.take_over.error if self.take_over else ""
 
     def is_operating(self, slots: Collection[Slot]) -> bool:
         """Whether a container of one of ``slots`` is being started or stopped, or a one-off container uses its data."""
@@ -173,7 +180,7 @@ class SlotSupervisor:
         present = (container for slot in slots for container in containers.get(slot, ()))
         return not self.is_operating(slots) and all(c.state is not ContainerState.RUNNING for c in present)
 
-    def _reasons_to_pause(self, state: State) -> dict[Slot, str]:
+    def reasons_to_pause(self, state: State) -> dict[Slot, str]:
         node, stopped = self._node.node, self._node.replicator.reasons_to_stop(self._id)
         replicated = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in stopped.items()}
         return {**self.stopped_for_now, **replicated, **waiting_slots(state, node), **paused_slots(state, node)}
@@ -196,7 +203,7 @@ class SlotSupervisor:
         A container that has exited permanently is left alone, so that a finished job stays finished. A backup also
         leaves the container of a scheduled job between runs, because it has the last run's output.
         """
-        reasons = self._reasons_to_pause(state)
+        reasons = self.reasons_to_pause(state)
         own = state.promises_of(self._node.node) if reasons else ()
         return {
             p.slot: reasons[p.slot]
@@ -226,13 +233,7 @@ class SlotSupervisor:
 
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Update the restart counters of this node's slots from their containers, and report failed containers."""
-        if self._node.is_on_hold:
-            present = (container for each in containers.values() for container in each)
-            self._ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
-        if self._unconfirmed.slots:
-            is_refusing = bool(self._node.cluster.refused_members(state))
-            is_synced = self._sync.is_synced_with_all
-            self._unconfirmed.observe(containers, now, wake_up, is_refusing=is_refusing, is_synced=is_synced)
+        self._facts.observe(state, containers, now, wake_up)
         stopped = self._observe_manual_stops(state, containers)
         own_slots, paused = set(), self.paused(state)
         self._uncopied = {}
@@ -349,7 +350,7 @@ class SlotSupervisor:
         ``waiting``: the slots of stopped services that keep their promises until their dependents have exited.
         """
         self.handover.observe_faults(state, view, now, wake_up)
-        self._dependencies.observe(state, view, containers, now, wake_up)
+        self.dependencies.observe(state, view, containers, now, wake_up)
         self.kept.update_marks(state, draft)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
@@ -404,10 +405,10 @@ class SlotSupervisor:
         service = state.promised(promise)
         if service is None or stated != promise or not self._schedules.is_ready(state, promise):
             return False
-        if promise.boot_epoch != self._node.boot_epoch or not self._sync.is_synced_with_all or self._node.is_expelled:
+        if promise.boot_epoch != self._node.boot_epoch:
             return False
-        is_engine_up = engine_down_since(self._node, state, promise) is None
-        return is_engine_up and not self._is_start_blocked(state, view, promise.slot, service)
+        facts = self._facts.about(state, promise.slot, service, view)
+        return isinstance(clear(facts, Purpose.SCHEDULED_RUN), Clearance)
 
     def _is_removed(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether ``slot`` is no longer wanted. A drain only suspends a global slot, so its job does not run again."""
@@ -511,7 +512,7 @@ class SlotSupervisor:
             stated = self._schedules.outcome(state, promise, container, now)
         else:
             stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
-        if stated.yielding and not promise.yielding and self._dependencies.has_outage(promise.slot):
+        if stated.yielding and not promise.yielding and self.dependencies.has_outage(promise.slot):
             stated = replace(stated, yielding=False)
         service = state.promised(promise)
         if stated.state is PromiseState.FAILING and self._may_begin_again(state, view, promise, container):
@@ -519,24 +520,12 @@ class SlotSupervisor:
         if service is None or stated.state is PromiseState.FAILING:
             return stated
         needs_start = self._needs_start(state, promise, container)
-        if objection := reason_to_decline(self._id, self._node, state, service, is_bound=True):
-            promise_state = PromiseState.STARTING if needs_start else stated.state
-            return replace(stated, state=promise_state, yielding=True, reason=objection)
-        if needs_start and (obstacle := self._renumbering.obstacle(state, service)):
-            if obstacle != promise.reason:
-                self._node.events.tell("network", obstacle, deployment=state.name, slot=promise.slot)
-            return replace(stated, state=PromiseState.STARTING, yielding=True, reason=obstacle)
-        missing_content = self._node.supply.lack(self._id, service) if needs_start else None
-        if needs_start and missing_content is None:
-            missing_content = missing_data(self._node, self._id, state, promise.slot, service)
-        if missing_content is not None and missing_content.is_failing:
-            return replace(
-                stated, state=PromiseState.FAILING, yielding=True, reason=missing_content.reason[:REASON_LENGTH_MAX]
-            )
-        if needs_start and (missing := self._missing(state, view, promise, service)):
-            return replace(stated, state=PromiseState.STARTING, reason=missing)
-        if missing_content is not None:
-            return replace(stated, state=PromiseState.STARTING, reason=missing_content.reason[:REASON_LENGTH_MAX])
+        facts = self._facts.about(state, promise.slot, service, view)
+        found = obstacle(facts, Purpose.REPLICA if needs_start else Purpose.KEEP)
+        if found is not None and found.is_shown:
+            if found.code is ObstacleCode.NO_RANGE and found.reason != promise.reason:
+                self._node.events.tell("network", found.reason, deployment=state.name, slot=promise.slot)
+            return _with_obstacle(replace(stated, state=PromiseState.STARTING) if needs_start else stated, found)
         if stated.state is not PromiseState.STARTING:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
@@ -558,22 +547,6 @@ class SlotSupervisor:
         if not is_created or has_failed or group_with(state, promise.slot) is None or home_of(state, promise.slot):
             return False
         return all(each.yielding for each in live_promises(state, view, promise.slot))
-
-    def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
-        """Return the dependency or network that the container waits for before it can start; empty if there is none."""
-        if self._node.is_on_hold and (service.schedule or promise.slot not in self._ran_on_hold):
-            return waiting_for("other nodes to accept this node's certificate; see 'gary doctor'")
-        if self._unconfirmed.must_wait(state, view, promise.slot, service):
-            return waiting_for("the upgrade of an older node, which may run it; see 'gary doctor'")
-        if state.take_over:
-            error = f": {self.take_over.error}" if self.take_over and self.take_over.error else ""
-            return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]
-        return (
-            awaited_before_start(state, view, promise)
-            or awaited_stop(state, promise.slot, self.containers)
-            or self._dependencies.awaited(state, view, promise)
-            or self._operations.attachments(state, promise.slot, service).missing
-        )
 
     def _log_state_change(self, state: State, before: Promise, stated: Promise) -> None:
         if stated.state is not before.state:
@@ -643,40 +616,64 @@ class SlotSupervisor:
         for operation in operations(
             wanted, unwanted, seen, self.restart_states, frozenset(self._operations.busy | being_read | held), now
         ):
-            if isinstance(operation, Start) and state.take_over:
-                self._prepare_for_take_over(state, operation, containers)
-                continue
-            if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
-                continue
-            if isinstance(operation, Start) and self._must_record_home(state, operation, durable_homes):
-                if not containers.get(operation.slot):
-                    self._operations.create(state, operation, is_first=operation.slot not in durable_homes)
-            elif isinstance(operation, Start) and operation.service.schedule:
-                # After a disk failure, this node must first learn whether another one has done the run.
-                may_run = is_on_disk and not self._node.conditions.is_failing(HostFault.STATE_UNWRITABLE)
-                self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=may_run)
-            elif isinstance(operation, Start) and not containers.get(operation.slot) and self._has_volumes(operation):
-                # A prune spares the volumes of a created container, so the look before its start stays true.
-                self._operations.create(state, operation, is_first=False)
-            elif isinstance(operation, Stop):
+            if isinstance(operation, Stop):
                 has_grace = not self.freezer.must_kill(state, operation.container)
                 keeps = self.kept.outlasts_stop(operation.container)
-                self._operations.perform(state, Stop(operation.container, has_grace, keeps))
-            else:
-                self._operations.perform(state, operation)
+                self._operations.stop(state, Stop(operation.container, has_grace, keeps))
+                continue
+            slot = operation.slot
+            facts, is_new = self._facts.about(state, slot, operation.service, view), not containers.get(slot)
+            if state.take_over:
+                self._prepare_for_take_over(facts, is_new=is_new)
+            elif isinstance(cleared := clear(facts, Purpose.REPLICA), Clearance):
+                self._start(cleared, seen[slot], durable_homes, is_new=is_new, is_on_disk=is_on_disk)
         self._updater.operate(state, wanted, containers, being_read, now)
 
-    def _has_volumes(self, start: Start) -> bool:
-        gate = self._node.data_gate(self._id)
-        return gate is not None and gate.has_volumes(start.slot, start.service)
+    def _start(
+        self,
+        cleared: Clearance,
+        present: Sequence[Container],
+        durable_homes: frozenset[Slot],
+        *,
+        is_new: bool,
+        is_on_disk: bool,
+    ) -> None:
+        """Start the slot's container, or take the step that comes before. ``is_new``: the slot has no container."""
+        facts = cleared.facts
+        if self._must_record_home(facts, durable_homes):
+            if is_new:
+                self._operations.create(cleared, is_first=facts.slot not in durable_homes)
+        elif facts.service.schedule:
+            # After a disk failure, this node must first learn whether another one has done the run.
+            may_run = is_on_disk and not self._node.conditions.is_failing(HostFault.STATE_UNWRITABLE)
+            self._schedules.operate(cleared, present, is_on_disk=may_run)
+        elif is_new and self._has_volumes(facts):
+            # A prune spares the volumes of a created container, so the look before its start stays true.
+            self._operations.create(cleared, is_first=False)
+        else:
+            self._operations.start(cleared)
 
-    def _prepare_for_take_over(self, state: State, start: Start, containers: Containers) -> None:
+    def _must_record_home(self, facts: LaunchFacts, durable_homes: frozenset[Slot]) -> bool:
+        """Whether this node must record on disk that it has the slot's data before it may start the container."""
+        if not facts.state.has_data(facts.slot):
+            return False
+        home = data_on(facts.state, self._node.node).get(facts.slot)
+        return (
+            facts.slot not in durable_homes
+            or home is None
+            or not set(specs.sources(facts.service)) <= set(home.sources)
+        )
+
+    def _has_volumes(self, facts: LaunchFacts) -> bool:
+        data_gate = self._node.data_gate(self._id)
+        return data_gate is not None and data_gate.has_volumes(facts.slot, facts.service)
+
+    def _prepare_for_take_over(self, facts: LaunchFacts, *, is_new: bool) -> None:
         """Create the slot's container while Compose still serves, so that only its start is left."""
-        if containers.get(start.slot) or (self.take_over is not None and not self.take_over.has_volumes):
+        if not is_new or (self.take_over is not None and not self.take_over.has_volumes):
             return
-        attached = self._operations.attachments(state, start.slot, start.service)
-        if not attached.missing and self._operations.may_start(start.service, attached):
-            self._operations.create(state, start, is_first=False)
+        if isinstance(cleared := clear(facts, Purpose.TAKE_OVER), Clearance):
+            self._operations.create(cleared, is_first=False)
 
     def _draining(
         self,
@@ -711,7 +708,7 @@ class SlotSupervisor:
                 and not self.restart_states.get(slot, RestartState()).completed
             ):
                 for container in filter(self._operations.attachments(state, slot, want.service).outdates, attached):
-                    self._operations.perform(state, Stop(container))
+                    self._operations.stop(state, Stop(container))
 
     def is_elsewhere(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether ``slot`` is known to be withdrawn from this node, removed from the spec or healthy elsewhere."""
@@ -729,7 +726,7 @@ class SlotSupervisor:
             slot = container.labels.slot
             is_skipped = slot in self._operations.busy or is_one_off(slot)
             if not is_skipped and not (container.state is ContainerState.RUNNING and slot in waiting):
-                self._operations.perform(state, Stop(container))
+                self._operations.stop(state, Stop(container))
         return not containers and not self.is_busy
 
     def operated(self, state: State, slot: Slot, error: str, now: float) -> None:
@@ -759,32 +756,14 @@ class SlotSupervisor:
         else:
             self._updater.created(state, slot, error, now)
 
-    def _must_record_home(self, state: State, start: Start, durable_homes: frozenset[Slot]) -> bool:
-        """Whether this node must record on disk that it has the slot's data before it may start the container."""
-        if not state.has_data(start.slot):
-            return False
-        home = data_on(state, self._node.node).get(start.slot)
-        return (
-            start.slot not in durable_homes
-            or home is None
-            or not set(specs.sources(start.service)) <= set(home.sources)
-        )
 
-    def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
-        """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
-        return not state.has_data(slot) and uses_data(state, slot) and not self._sync.is_synced_with_all
-
-    def _is_start_blocked(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
-        """Whether the container must wait for a dependency, its image, its files or its network before it starts."""
-        promise = state.promise(self._node.node, slot)
-        assert promise is not None
-        if slot in self._reasons_to_pause(state) or awaits_switch(state, promise.node, slot):
-            return True
-        if missing_data(self._node, self._id, state, slot, service) is not None:
-            return True
-        if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
-            return True
-        return not self._operations.may_start(service, self._operations.attachments(state, slot, service))
+def _with_obstacle(promise: Promise, found: Obstacle) -> Promise:
+    return replace(
+        promise,
+        state=PromiseState.FAILING if found.is_failing else promise.state,
+        yielding=promise.yielding or found.may_move,
+        reason=found.reason[:REASON_LENGTH_MAX],
+    )
 
 
 def _stays_exited(state: State, promise: Promise, reason: str) -> bool:

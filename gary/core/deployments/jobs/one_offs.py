@@ -14,10 +14,13 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import cached_property
 from itertools import count
 
-from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.deployments.containers.container_operations import DEFAULT_GRACE_S, ContainerOperations
+from gary.core.deployments.containers.launch_facts import FactSource, LaunchFacts
+from gary.core.deployments.containers.launch_gate import Clearance, clear
+from gary.core.deployments.containers.obstacles import Purpose
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
@@ -90,13 +93,41 @@ class OneOff:
             self.changed(self)
 
 
+class _OneOffFacts(LaunchFacts):
+    """A one-off container has its addresses in ``local_state``, and uses the data of other slots."""
+
+    def __init__(self, source: FactSource, state: State, local_state: State, run: OneOff) -> None:
+        super().__init__(source, state, run.slot, run.plan.service)
+        self._local_state = local_state
+        self._run = run
+
+    @cached_property
+    def attached(self) -> NetworkAttachments:
+        service, owner = self.service, self._run.plan.network_owner
+        if owner:  # A sidecar joins the replica with its own index.
+            return network_attachments(self.id, self.here, self.state, f"{service.name}/{index_of(owner)}", service)
+        return network_attachments(self.id, self.here, self._local_state, self.slot, service)
+
+    @cached_property
+    def objection(self) -> str:
+        return reason_to_decline(self.id, self.here, self._local_state, self.service, is_bound=True)
+
+    @cached_property
+    def missing_data(self) -> MissingContent | None:
+        plan = self._run.plan
+        addresses = None if plan.network_owner else self._run.addresses
+        lacks = (missing_data(self.here, self.id, self.state, s, self.service, addresses) for s in plan.data_slots)
+        return next(filter(None, lacks), None)
+
+
 class OneOffs:
     """The one-off containers of one deployment on this node. ``runs`` keeps each until its container is gone."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, facts: FactSource) -> None:
         self.runs: dict[Slot, OneOff] = {}
         self._id = id
         self._node = here
+        self._facts = facts
         self._operations = ContainerOperations(id, here)
         self._volumes: dict[Slot, tuple[str, tuple[str, ...]]] = {}
         """The runtime and the anonymous volumes of each container, until they are removed."""
@@ -198,44 +229,23 @@ class OneOffs:
         return ""
 
     def _launch(self, state: State, run: OneOff) -> None:
-        """Create the container, or start the created one, if nothing is missing."""
-        here, service = self._node, run.plan.service
-        attached = self._attachments(state, run)
-        run.addresses |= {attachment.address for attachment in attached.attachments}
-        runtime = here.engines.runtime_for(service)
-        if runtime is None or here.engines.away_since(runtime) is not None:
-            run.set(OneOffStage.ENDED, "the container engine is down")
-        elif here.is_on_hold:
-            run.set(OneOffStage.ENDED, ON_HOLD)
-        elif (missing := self._missing(state, run, attached)) is not None:
-            run.set(OneOffStage.ENDED if missing.is_failing else run.stage, missing.reason)
-        elif self._operations.may_start(service, attached):
+        """Create the container, or start the created one. An obstacle that calls for another node ends the run."""
+        facts = _OneOffFacts(self._facts, state, self.local_state(state), run)
+        run.addresses |= {attachment.address for attachment in facts.attached.attachments}
+        answer = clear(facts, Purpose.ONE_OFF)
+        if isinstance(answer, Clearance):
             is_new = run.stage is OneOffStage.PREPARING
             self._operations.busy.add(run.slot)
             run.set(OneOffStage.CREATING if is_new else OneOffStage.STARTING)
-            here.supply.launch(runtime, self._request(state, run, attached), only_creates=is_new)
+            answer.launch(self._request(facts, run), only_creates=is_new)
+        elif answer.is_shown:
+            run.set(OneOffStage.ENDED if answer.is_failing or answer.may_move else run.stage, answer.reason)
 
-    def _attachments(self, state: State, run: OneOff) -> NetworkAttachments:
-        service, owner = run.plan.service, run.plan.network_owner
-        if owner:  # A sidecar joins the replica with its own index.
-            return network_attachments(self._id, self._node, state, f"{service.name}/{index_of(owner)}", service)
-        return network_attachments(self._id, self._node, self.local_state(state), run.slot, service)
-
-    def _missing(self, state: State, run: OneOff, attached: NetworkAttachments) -> MissingContent | None:
-        here, service = self._node, run.plan.service
-        if objection := reason_to_decline(self._id, here, self.local_state(state), service, is_bound=True):
-            return MissingContent(objection, is_failing=True)
-        if attached.missing:
-            return MissingContent(attached.missing)
-        addresses = None if run.plan.network_owner else run.addresses
-        lacks = (missing_data(here, self._id, state, slot, service, addresses) for slot in run.plan.data_slots)
-        return here.supply.lack(self._id, service) or next(filter(None, lacks), None)
-
-    def _request(self, state: State, run: OneOff, attached: NetworkAttachments) -> StartRequest:
-        assert state.effective is not None
-        request = self._operations.unattached_request(state, run.slot, run.plan.service, state.effective)
-        mounts = (self._node.replicator.mounts(self._id, state, slot) for slot in run.plan.data_slots)
-        return attached.applied_to(replace(request, replicated=next(filter(None, mounts), None)))
+    def _request(self, facts: LaunchFacts, run: OneOff) -> StartRequest:
+        assert facts.state.effective is not None
+        request = self._operations.request(facts, facts.state.effective)
+        mounts = (self._node.replicator.mounts(self._id, facts.state, slot) for slot in run.plan.data_slots)
+        return replace(request, replicated=next(filter(None, mounts), None))
 
     def _observe(self, run: OneOff, container: Container | None) -> None:
         uncopied = None if container is None else self._node.replicator.follow_job(container)

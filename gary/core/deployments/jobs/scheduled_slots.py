@@ -16,8 +16,9 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.dependencies import awaited
+from gary.core.deployments.containers.launch_gate import Clearance
 from gary.core.deployments.containers.outages import engine_down_since
-from gary.core.deployments.containers.reconciler import Containers, Start, Stop, outcome
+from gary.core.deployments.containers.reconciler import Containers, Stop, outcome
 from gary.core.deployments.containers.restart_backoff import RestartState, run_id
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
@@ -222,13 +223,14 @@ class ScheduledSlots:
         else:
             self._record(state, slot, Run(promise.node, number, int(due_s), now_s), draft)
 
-    def operate(self, state: State, start: Start, present: Sequence[Container], *, is_on_disk: bool) -> None:
-        """Do what replaces ``start`` for a scheduled job: start a recorded run, or prepare the container for one."""
-        if open_run(state, self._node.node, start.slot) is not None:
+    def operate(self, cleared: Clearance, present: Sequence[Container], *, is_on_disk: bool) -> None:
+        """Do what replaces a start for a scheduled job: start a recorded run, or prepare the container for one."""
+        state, slot = cleared.facts.state, cleared.facts.slot
+        if open_run(state, self._node.node, slot) is not None:
             if is_on_disk:
-                self._operations.perform(state, start)
+                self._operations.start(cleared)
         elif not present:
-            self._operations.create(state, start, is_first=False)
-        elif start.slot in self._due:
-            self._removed[start.slot] = run_id(present[0])
-            self._operations.perform(state, Stop(present[0]))
+            self._operations.create(cleared, is_first=False)
+        elif slot in self._due:
+            self._removed[slot] = run_id(present[0])
+            self._operations.stop(state, Stop(present[0]))

@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gary.core.deployments.containers.launch_facts import FactSource
+from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
 from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL, Containers
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.state import Promise, State
-from gary.core.deployments.networks.attachments import lack_of_address, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node_interface import MemberNode, MissingContent
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.updates import replica_order
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
-from gary.core.deployments.updates.replica_order import obstacle
-from gary.model.identity import DeploymentId, Slot
+from gary.model.identity import Slot
 from gary.model.reasons import update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
@@ -42,9 +43,9 @@ class UpdateDelay:
 class Replacements:
     """Tracks the creation of replacement containers for one deployment. ``SlotUpdater`` creates those that are due."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, monitor: UpdateMonitor, engine_patience_s: float) -> None:
-        self._id = id
+    def __init__(self, here: MemberNode, facts: FactSource, monitor: UpdateMonitor, engine_patience_s: float) -> None:
         self._node = here
+        self._facts = facts
         self._monitor = monitor
         self._engine_patience_s = engine_patience_s
         self._restart_states: dict[tuple[Slot, str], RestartState] = {}
@@ -95,12 +96,8 @@ class Replacements:
         running = [c for c in present if c.state is ContainerState.RUNNING]
         if not running or before is None or after is None or any(c.labels.fingerprint == fingerprint for c in running):
             return None
-        if objection := reason_to_decline(self._id, self._node, state, after, is_bound=True):
-            return UpdateDelay(objection, is_local=True)
-        if reason := lack_of_address(self._id, self._node, state, slot, after):
-            return UpdateDelay(reason)
-        if content := self._node.supply.lack(self._id, after):
-            return self._delay_for(content, state, slot)
+        if found := obstacle(self._facts.about(state, slot, after), Purpose.UPDATE):
+            return self._delay_for(found, state, slot)
         successor = self._restart_states.setdefault((slot, fingerprint), RestartState())
         if successor.retry_at_s > now:
             wake_up.by(successor.retry_at_s)
@@ -113,21 +110,24 @@ class Replacements:
                 self._monitor.replacement_failed(slot, successor.reason)
             # The ports in use are known only after the container has been created.
             return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
-        missing = obstacle(before, after, self._node.advertising.room(), self._ports_of_others(before, after, running))
+        room, taken = self._node.advertising.room(), self._ports_of_others(before, after, running)
+        missing = replica_order.obstacle(before, after, room, taken)
         if missing is not None:
             # If the slot has already failed on another host, do not offer it again: the old container stays here.
             return UpdateDelay(missing, is_local=not state.failed_at(slot))
         is_created = slot not in self.creating and any(c.labels.fingerprint == fingerprint for c in present)
         return None if is_created else UpdateDelay()
 
-    def _delay_for(self, content: MissingContent, state: State, slot: Slot) -> UpdateDelay:
-        """Return the delay for a missing image or file. The update fails if no other host could fetch it either."""
-        if not content.is_failing:
-            return UpdateDelay(note=update_waiting(content.reason)[:REASON_LENGTH_MAX])
-        is_local = content.is_local and not state.failed_at(slot)
+    def _delay_for(self, found: Obstacle, state: State, slot: Slot) -> UpdateDelay:
+        """Return the delay for an obstacle. The update fails if no host could fetch a missing image or file."""
+        if found.code is not ObstacleCode.CONTENT:
+            return UpdateDelay(found.reason, is_local=found.may_move)
+        if not found.is_failing:
+            return UpdateDelay(note=update_waiting(found.reason)[:REASON_LENGTH_MAX])
+        is_local = found.may_move and not state.failed_at(slot)
         if not is_local:
-            self._monitor.replacement_failed(slot, content.reason)
-        return UpdateDelay(content.reason, is_local=is_local)
+            self._monitor.replacement_failed(slot, found.reason)
+        return UpdateDelay(found.reason, is_local=is_local)
 
     def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:
         """Return this host's TCP ports that are known to be in use by anything other than the old container."""

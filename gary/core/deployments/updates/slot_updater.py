@@ -13,6 +13,9 @@ from dataclasses import replace
 from gary.core.deployments.containers.container_operations import ContainerOperations, stop_grace_period_s
 from gary.core.deployments.containers.dependencies import awaited_before_update
 from gary.core.deployments.containers.kept_containers import run_mark
+from gary.core.deployments.containers.launch_facts import FactSource
+from gary.core.deployments.containers.launch_gate import Clearance, clear
+from gary.core.deployments.containers.obstacles import Purpose
 from gary.core.deployments.containers.outages import (
     ENGINE_FAILOVER_S,
     engine_down_since,
@@ -20,7 +23,6 @@ from gary.core.deployments.containers.outages import (
 from gary.core.deployments.containers.reconciler import (
     FAILURES_TO_FAIL,
     Containers,
-    Start,
     Stop,
     outcome,
     promised_container,
@@ -46,7 +48,7 @@ from gary.core.deployments.updates.replacements import (
 )
 from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory
-from gary.core.deployments.volumes.data_check import misplaced_data, missing_data
+from gary.core.deployments.volumes.data_check import misplaced_data
 from gary.model.identity import DeploymentId, Slot, service_of
 from gary.model.reasons import ReasonCode, not_updated, update_waiting, waiting_for
 from gary.runtime.base import Container, ContainerState
@@ -67,18 +69,20 @@ class SlotUpdater:
         self,
         id: DeploymentId,
         here: MemberNode,
+        facts: FactSource,
         operations: ContainerOperations,
         restart_states: dict[Slot, RestartState],
         is_in_run: Callable[[State, Slot], bool],
     ) -> None:
         self._id = id
         self._node = here
+        self._facts = facts
         self._operations = operations
         self._restart_states = restart_states
         self._is_in_run = is_in_run
         self._start_first = StartFirst()
         self._monitor = UpdateMonitor()
-        self._replacements = Replacements(id, here, self._monitor, ENGINE_FAILOVER_S)
+        self._replacements = Replacements(here, facts, self._monitor, ENGINE_FAILOVER_S)
         self._slow_stops: dict[Slot, float] = {}
         """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
         self._unwritten: dict[Slot, tuple[Promise, RestartState]] = {}
@@ -307,34 +311,28 @@ class SlotUpdater:
         self._replacements.created(state, slot, error, now)
 
     def _create_replacement(self, state: State, slot: Slot) -> None:
-        service = state.service(slot)
-        runtime = None if service is None else self._node.engines.runtime_for(service)
-        if service is None or runtime is None or self._node.engines.away_since(runtime) is not None:
+        if (service := state.service(slot)) is None:
             return
-        if self._operations.attachments(state, slot, service).missing or not self._node.supply.check(self._id, service):
-            return
-        assert state.effective is not None
-        self._replacements.creating.add(slot)
-        self._node.supply.launch(
-            runtime, self._operations.request(state, slot, service, state.effective), only_creates=True
-        )
+        facts = self._facts.about(state, slot, service)
+        if isinstance(cleared := clear(facts, Purpose.REPLACEMENT), Clearance):
+            assert state.effective is not None
+            self._replacements.creating.add(slot)
+            cleared.launch(self._operations.request(facts, state.effective), only_creates=True)
 
     def _operate_start_first(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
         """Start, restart or stop the new container of a start-first update, while the old container keeps running."""
         assert state.effective is not None
-        service, fingerprint = state.services[service_of(slot)], wanted_fingerprint(state, slot)
-        runtime, attached = self._node.engines.runtime_for(service), self._operations.attachments(state, slot, service)
-        if runtime is None or self._node.engines.away_since(runtime) is not None or attached.missing:
-            return
+        facts = self._facts.about(state, slot, state.services[service_of(slot)])
+        attached, fingerprint = facts.attached, wanted_fingerprint(state, slot)
+        if facts.is_engine_down or attached.missing:
+            return  # It is unknown whether the new container is outdated.
         outdated = next((c for c in present if c.labels.fingerprint == fingerprint and attached.outdates(c)), None)
         due = Stop(outdated) if outdated else self._start_first.next_operation(slot, present, now)
-        has_data = not missing_data(self._node, self._id, state, slot, service)
-        if isinstance(due, Start) and has_data and self._operations.may_start(service, attached):
+        if isinstance(due, Stop):
+            self._operations.stop(state, due)
+        elif due is not None and isinstance(cleared := clear(facts, Purpose.START_FIRST), Clearance):
             self._operations.busy.add(slot)
-            request = self._operations.request(state, slot, service, state.effective)
-            self._node.supply.launch(runtime, self._operations.as_oom_victim(request))
-        elif isinstance(due, Stop):
-            self._operations.perform(state, due)
+            cleared.launch(self._operations.as_oom_victim(self._operations.request(facts, state.effective)))
 
 
 def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promise:
