@@ -312,7 +312,7 @@ MUTATIONS = (
     Mutation(
         check="absence",
         bug="a draining node stops its containers before another node takes over",
-        file="gary/core/deployments/containers/supervisor.py",
+        file="gary/core/deployments/containers/promise_keeper.py",
         old="replace(stated, yielding=True)",
         new="replace(stated, state=PromiseState.WITHDRAWN)",
         scenario="drain",

@@ -1,6 +1,6 @@
 """Manage one deployment on one of its member nodes.
 
-``DocumentSync`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers,
+``DocumentSync`` stores and syncs the deployment's document, ``LocalSlots`` knows this node's containers,
 ``Recruitment`` finds nodes for unassigned slots, ``Inviter`` invites them, and ``Departure`` ends memberships.
 ``Deployment`` passes inputs to these and smaller parts, and combines them in ``evaluate``.
 
@@ -16,6 +16,9 @@ from dataclasses import replace
 
 from gary.core.batching import Batching, pause_for_peers_s
 from gary.core.deployments.containers.connection_draining import Drains, Wait
+from gary.core.deployments.containers.container_watch import ContainerWatch
+from gary.core.deployments.containers.local_slots import LocalSlots
+from gary.core.deployments.containers.promise_keeper import PromiseKeeper
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.removal import Removal, StopOrder
 from gary.core.deployments.containers.replica_memory import ReplicaMemory
@@ -90,14 +93,16 @@ class Deployment:
         self._renumbering = Renumbering(id, here)
         self._drains = Drains(id, here, self.sync, self.view, lambda: self.network_state)
         self.recruitment = Recruitment(id, here, self._renumbering, self.sync)
-        self.local_slots: SlotSupervisor = SlotSupervisor(
-            id, here, self.sync, self._drains, self._renumbering, self.view
-        )
-        self.handover = self.local_slots.handover
+        slots = LocalSlots(id, here, self.sync, self._renumbering, self.view)
+        self.local_slots: LocalSlots = slots
+        self._watch = ContainerWatch(id, here, self.sync, slots)
+        self._promises = PromiseKeeper(id, here, self.sync, slots)
+        self._supervisor = SlotSupervisor(id, here, self.sync, slots, self._drains)
+        self.handover = slots.handover
         self.memory = ReplicaMemory(
-            id, here, self.sync, self.view, self.local_slots.newcomers, self.local_slots.starting_first
+            id, here, self.sync, self.view, slots.operations.newcomers, slots.updater.starting_first
         )
-        self.departure = Departure(id, here, self.sync, self.local_slots, self.view)
+        self.departure = Departure(id, here, self.sync, slots, self.view)
         self.inviter = Inviter(id, here, self.sync, self.departure, self.view, self.evaluate)
         self._node = here
         self._notices = DeployNotices(here, document.state)
@@ -106,7 +111,7 @@ class Deployment:
         self._deploys = AutomaticDeploys(id, here, self.sync, self.view, pending_deploy)
         self._retained_data = RetainedDataReport(id, here, self.sync, self.view)
         self._network_state = NetworkState()
-        self._stop_order = StopOrder(id, here, self.sync, self.local_slots)
+        self._stop_order = StopOrder(id, here, self.sync, slots)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
@@ -272,12 +277,12 @@ class Deployment:
 
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
         """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
-        self.local_slots.operated(self.state, slot, error, now)
+        self._supervisor.operated(self.state, slot, error, now)
         self.evaluate_soon(now)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
         """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
-        self.local_slots.created(self.state, slot, error, now)
+        self._supervisor.created(self.state, slot, error, now)
         self.evaluate_soon(now)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
@@ -438,7 +443,7 @@ class Deployment:
             self.local_slots.admission.claim(draft, state, view, slot)
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
-        self.local_slots.operate(self.view(), containers, now, wake_up)
+        self._supervisor.operate(self.view(), containers, now, wake_up)
         if state.stopped_services and self.sync.is_synced:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
@@ -466,12 +471,12 @@ class Deployment:
     def _record_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
-        self.local_slots.observe_containers(state, containers, now, wake_up)
+        self._watch.observe_containers(state, containers, now, wake_up)
         self.handover.observe_exits(state, self._node.engines.exited(self.id))
         self.handover.reconnecting = slots_to_reconnect(self.id, self._node, state, containers)
         if self.sync.is_synced:
             waiting = self._stop_order.waiting(now, wake_up)
-            self.local_slots.update_promises(state, view, containers, waiting, draft, now, wake_up)
+            self._promises.update_promises(state, view, containers, waiting, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
             for slot in self.local_slots.admission.adoptable(state, view, containers):
                 self.local_slots.admission.claim(draft, state, view, slot)
@@ -492,7 +497,7 @@ class Deployment:
         """
         self._stop_order.report_exits(now)
         state = self.state
-        self._is_emptied = self.local_slots.stop_all(state, self._stop_order.waiting(now, wake_up))
+        self._is_emptied = self._supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.sync.end_waiting()
         nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
         if nothing_is_left and not self.sync.unwritten:

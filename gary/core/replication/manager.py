@@ -241,7 +241,7 @@ class ReplicationManager:
     def is_shutting_down(self) -> bool:
         return any(group.is_shutting_down for group in self.all_groups())
 
-    # For ``SlotSupervisor``
+    # For ``LocalSlots``
 
     def reasons_to_stop(self, deployment: DeploymentId) -> dict[Slot, str]:
         groups = self.groups(deployment).values()

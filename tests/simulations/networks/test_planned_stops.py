@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.containers import admission, supervisor
+from gary.core.deployments.containers import admission, promise_keeper
 from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.scheduling.assignment import Withdrawal
@@ -107,7 +107,7 @@ def test_the_absence_checker_finds_a_wanted_replica_that_is_stopped_after_an_ear
     traffic.cluster.answer(host, "undrain", {})
     assert traffic.cluster.run_until(lambda: is_whole(traffic.cluster, host), 30.0)
     faulty = {"web/3": Withdrawal("for no reason")}
-    for module in (supervisor, admission):
+    for module in (promise_keeper, admission):
         monkeypatch.setattr(module, "reason_to_withdraw", lambda state, view, own: faulty.get(own.slot))
     traffic.cluster.post(host, "drain", {})
     traffic.cluster.run(HEARING_S_MAX)

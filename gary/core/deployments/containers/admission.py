@@ -33,7 +33,7 @@ from gary.runtime.base import ContainerState
 
 
 class SlotAdmission:
-    """``containers()`` and ``restart_states`` are those of the ``SlotSupervisor``, which keeps the promises."""
+    """``containers()`` and ``restart_states`` are those of ``LocalSlots``."""
 
     def __init__(
         self,

@@ -66,7 +66,7 @@ class _Client:
 
 
 class DependencyOutages:
-    """Follows the dependencies of one deployment's slots on this node. It shares the supervisor's restart states."""
+    """Follows the dependencies of one deployment's slots on this node. It shares the restart states."""
 
     def __init__(self, restart_states: dict[Slot, RestartState], was_stopped: Callable[[Container], bool]) -> None:
         self._restart_states = restart_states

@@ -128,7 +128,7 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     A slot becomes failing only after repeated failures or a long restart delay, and healthy again only after its
     container stays up. So a flapping container does not cause a write to the document at each restart.
     """
-    if promise.reason_code is ReasonCode.DATA_MISSING:  # The supervisor gives that reason again while it holds.
+    if promise.reason_code is ReasonCode.DATA_MISSING:  # Its obstacle gives that reason again while it holds.
         promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason="")
     if container is not None and container.is_paused:
         # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.

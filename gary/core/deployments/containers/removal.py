@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.next_evaluation import WakeUp
@@ -110,11 +110,11 @@ class Removal:
 class StopOrder:
     """Applies ``Removal`` to the containers of one deployment on this node."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, supervisor: SlotSupervisor) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots) -> None:
         self._id = id
         self._node = here
         self._sync = sync
-        self._supervisor = supervisor
+        self._slots = slots
         self._generation, self._since = sync.state.effective, here.clock.now
         """The current generation, which is None after a removal, and when this agent learned of it."""
 
@@ -123,7 +123,7 @@ class StopOrder:
         last = state.before_removal
         holders = {node for node in cluster.responsible(self._id) if node in cluster.alive}
         holders -= cluster.view(last).unwritable
-        return Removal(last, state.is_removed, holders, self._node.node, self._supervisor.slots_here(last))
+        return Removal(last, state.is_removed, holders, self._node.node, self._slots.slots_here(last))
 
     def waiting(self, now: float, wake_up: WakeUp) -> set[Slot]:
         """Return the slots whose containers on this node must stop, but keep running for their dependents."""

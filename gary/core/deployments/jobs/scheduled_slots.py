@@ -49,7 +49,7 @@ START_ATTEMPTS = 3
 
 
 class ScheduledSlots:
-    """The runs of one deployment's scheduled jobs on this node. ``restart_states`` is shared with the supervisor."""
+    """The runs of one deployment's scheduled jobs on this node. ``restart_states`` is that of ``LocalSlots``."""
 
     def __init__(
         self,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.reconciler import Containers
-from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import GONE, MemberRole, State
@@ -33,14 +33,14 @@ class Departure:
         id: DeploymentId,
         here: MemberNode,
         sync: DocumentSync,
-        supervisor: SlotSupervisor,
+        slots: LocalSlots,
         view: Callable[[], ClusterView],
     ) -> None:
         self.without_document: set[NodeId] = set()
         self._id = id
         self._node = here
         self._sync = sync
-        self._supervisor = supervisor
+        self._slots = slots
         self._view = view
         self._idle_since: float | None = None
 
@@ -88,10 +88,10 @@ class Departure:
         member, and keeps publishing the deployment's ports.
         """
         is_leaving = self._node.advertising.is_leaving
-        is_in_use = bool(containers) or self._supervisor.is_busy or self._sync.is_awaited
+        is_in_use = bool(containers) or self._slots.is_busy or self._sync.is_awaited
         is_in_use = is_in_use or self._node.replicator.has_unlisted_copy(self._id)
         is_in_use = is_in_use or bool(run_data_on(self._state, self._node.node))
-        is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
+        is_idle = not is_in_use and not self._slots.handover.is_rebalancing and is_dispensable(self._state, view)
         is_idle = is_idle and not self._node.key_access.is_needed_by_drill(self._state)
         if not is_idle and not (is_leaving and self._is_handed_over(view)):
             self._node.supply.stay(self._id)
@@ -108,7 +108,7 @@ class Departure:
         """Whether this node runs nothing of the deployment any more, and enough other members store its document."""
         state = self._state
         others = [node for node in staying_members(state, view) if node != self._node.node]
-        is_in_use = state.runs_on(self._node.node) or bool(self._supervisor.containers()) or self._supervisor.is_busy
+        is_in_use = state.runs_on(self._node.node) or bool(self._slots.containers()) or self._slots.is_busy
         is_in_use = is_in_use or self._node.node in state.data_moves.nodes or self._is_needed_as_voter(view)
         is_in_use = is_in_use or self._node.addresses.is_handing_over(self._id)
         return not is_in_use and len(others) >= max(1, resilience(state, view))

@@ -61,7 +61,7 @@ _STARTING_FIRST = "starting the new container before stopping the old one"
 class SlotUpdater:
     """Updates the slots that this node runs for one deployment.
 
-    ``restart_states`` is shared with ``SlotSupervisor``. A slot's entry is replaced when the slot changes generation.
+    ``restart_states`` is that of ``LocalSlots``. A slot's entry is replaced when the slot changes generation.
     ``is_in_run(state, slot)``: whether a scheduled job is running, which an update must not interrupt.
     """
 

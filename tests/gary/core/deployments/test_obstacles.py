@@ -49,9 +49,7 @@ def deployment():
 
 def facts_with(deployment, *changes):
     """Return the facts of a slot that may start, after ``changes``."""
-    facts = deployment.local_slots._facts.about(
-        deployment.state, f"{HOOK.name}/1", deployment.state.services[HOOK.name]
-    )
+    facts = deployment.local_slots.facts.about(deployment.state, f"{HOOK.name}/1", deployment.state.services[HOOK.name])
     assert not facts.missing_data
     assert not facts.attached.missing
     for change in changes:
@@ -208,7 +206,7 @@ def test_a_replica_shows_the_earlier_of_two_obstacles(deployment):
 
 
 def test_an_obstacle_spares_the_work_for_later_facts(deployment):
-    facts = deployment.local_slots._facts.about(deployment.state, "cache/1", CACHE)
+    facts = deployment.local_slots.facts.about(deployment.state, "cache/1", CACHE)
     facts.objection = "no"
     assert obstacle(facts, Purpose.REPLICA).code is Code.DECLINED
     assert vars(facts).keys().isdisjoint({"view", "attached", "missing_content", "missing_data"})

@@ -1,0 +1,149 @@
+"""Judge this node's containers of one deployment: count their exits and failures, and save the logs of those."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from gary.core.deployments.containers.local_slots import LocalSlots
+from gary.core.deployments.containers.manual_stops import without_false_success
+from gary.core.deployments.containers.reconciler import (
+    Containers,
+    failure_of,
+    may_have_been_shut_down,
+    promised_container,
+)
+from gary.core.deployments.containers.restart_backoff import RestartState, observe, reset, settles_at_s
+from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
+from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.updates.choose_settings import is_job, restart_policy, wanted_fingerprint
+from gary.core.deployments.volumes.home_nodes import works_with_data
+from gary.model.identity import DeploymentId, Slot, service_of
+from gary.runtime.base import Container, ContainerState
+from gary.spec import RestartCondition
+
+
+class ContainerWatch:
+    """The first step of an evaluation. It changes only what ``slots`` remembers, and writes nothing to the document."""
+
+    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots) -> None:
+        self._id = id
+        self._node = here
+        self._sync = sync
+        self._slots = slots
+        self._restart_states, self._operations, self._outages = slots.restart_states, slots.operations, slots.outages
+        self._schedules, self._manual_stops, self._handover = slots.schedules, slots.manual_stops, slots.handover
+
+    def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
+        """Update the restart counters of this node's slots from their containers, and report failed containers."""
+        self._slots.facts.observe(state, containers, now, wake_up)
+        stopped = self._observe_manual_stops(state, containers)
+        own_slots, paused = set(), self._slots.paused(state)
+        self._slots.uncopied = {}
+        for promise in state.promises_of(self._node.node):
+            own_slots.add(promise.slot)
+            policy = restart_policy(state, promise)
+            if promise.slot in paused:
+                if not self._slots.awaits_lease(state, promised_container(state, containers, promise)):
+                    self._restart_states.pop(promise.slot, None)  # The exit is neither a failure nor a completion.
+                continue
+            if policy is None or promise.slot in self._operations.busy or promise.slot in stopped:
+                continue
+            if self._schedules.is_idle(state, promise) and promised_container(state, containers, promise):
+                self._restart_states.pop(promise.slot, None)  # The container is not due to run.
+                continue
+            restart_state = self._restart_states.get(promise.slot, RestartState())
+            terminal_status = state.terminal_status_of(promise) if restart_state == RestartState() else None
+            known = (
+                restart_state
+                if terminal_status is None
+                else RestartState(completed=True, reason=terminal_status.reason)
+            )
+            container = without_false_success(state, promise, promised_container(state, containers, promise))
+            if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
+                self._operations.mark_stopped(container)
+            known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
+            seen = observe(known, container, policy, now, has_data=self._has_data(state, promise, container))
+            if container is not None:
+                limit_s, unwatched = timeout_of(state, promise), self._outages.was_unwatched(promise)
+                seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
+            if state.groups and _is_unfinished_job(state, promise):
+                seen = self._follow_job(promise.slot, container, seen)
+            if seen != restart_state:
+                self._restart_states[promise.slot] = seen
+            if seen.running and (settled_at := settles_at_s(seen, once_healthy=promise.once_healthy)) > now:
+                wake_up.by(settled_at)
+            if seen.retry_at_s > now:
+                wake_up.by(seen.retry_at_s)
+        for slot in [slot for slot in self._restart_states if slot not in own_slots]:
+            del self._restart_states[slot]
+        self._handover.observe(state, containers, self._slots.uncopied, now, wake_up)
+        self._operations.retain(own_slots)
+        self._manual_stops.retain(own_slots - paused.keys())
+        self._schedules.retain(own_slots)
+        self._slots.updater.retain(state, own_slots, is_on_disk=not self._sync.unwritten)
+        self._outages.observe_engines(state)
+        own = state.promises_of(self._node.node)
+        self._node.failures.observe(
+            self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
+        )
+
+    def _observe_manual_stops(self, state: State, containers: Containers) -> set[Slot]:
+        """Return the slots whose containers were stopped by hand, and reset their restart counters."""
+        stopped = set()
+        for promise in state.promises_of(self._node.node):
+            container = promised_container(state, containers, promise)
+            if self._manual_stops.observe(state, promise, container, partial(self._has_data, state, promise)):
+                self._restart_states[promise.slot] = reset(container)
+                stopped.add(promise.slot)
+        return stopped
+
+    def _has_data(self, state: State, promise: Promise, container: Container | None) -> bool:
+        service = state.promised(promise)
+        if container is None or service is None:
+            return False
+        return bool(container.anonymous_volumes) or works_with_data(
+            state, promise.slot, service, self._handover.anonymous
+        )
+
+    def _follow_job(self, slot: Slot, container: Container | None, seen: RestartState) -> RestartState:
+        """Hold back a job's completion until its result is copied. Return a state that repeats it if that is lost."""
+        has_succeeded = seen.completed and not seen.reason
+        if container is None or container.state is ContainerState.CREATED:
+            return RestartState() if has_succeeded else seen  # It is judged again if the engine still has it.
+        uncopied = self._node.replicator.follow_job(container)
+        if uncopied is None or not has_succeeded:
+            return seen
+        if uncopied.may_repeat:
+            return reset(container)
+        self._slots.uncopied[slot] = uncopied.reason[:REASON_LENGTH_MAX]
+        return seen
+
+    def _failed_containers(
+        self, state: State, promise: Promise, containers: Containers
+    ) -> Iterator[tuple[Container, str]]:
+        """Yield the slot's current container and its replacement if they have failed, each with the cause."""
+        slot, wanted = promise.slot, state.service(promise.slot)
+        policies = {
+            wanted_fingerprint(state, slot): None if wanted is None else wanted.restart,
+            state.fingerprints.get((promise.generation, service_of(slot))): restart_policy(state, promise),
+        }
+        for container in containers.get(slot, ()):
+            policy = policies.get(container.labels.fingerprint)
+            is_stopped = self._operations.was_stopped(container)
+            if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
+                yield container, reason
+            elif not is_stopped and (tried := self._restart_states.get(slot)) and tried.is_timed_out:
+                yield container, tried.reason
+
+
+def _is_unfinished_job(state: State, promise: Promise) -> bool:
+    """Whether the promised container is meant to run once, and its end is not recorded yet."""
+    service = state.promised(promise)
+    if service is None or state.spec is None or service.schedule or state.terminal_status_of(promise) is not None:
+        return False
+    return is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
