@@ -36,12 +36,12 @@ def test_nodes_tells_a_drained_node_from_one_that_leaves(agent: AgentDouble, com
 def test_rebalance_fails_only_if_a_stateless_replica_should_move_and_does_not(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
-    commands.answers = {"rebalance": [{"moves": [MOVE], "violations": [{**VIOLATION, "stateful": True}]}]}
+    commands.answers = {"rebalance": [{"moves": [MOVE], "failed": [], "violations": [{**VIOLATION, "stateful": True}]}]}
     result = gary(agent, "rebalance", "shop")
     assert (result.exit_code, result.stdout) == (0, "moved shop/web/1 from n0 to n1: uneven\n")
     assert "warning: shop/web/2 stays on n0" in result.stderr
 
-    commands.answers = {"rebalance": [{"moves": [MOVE], "violations": [VIOLATION]}]}
+    commands.answers = {"rebalance": [{"moves": [MOVE], "failed": [], "violations": [VIOLATION]}]}
     assert gary(agent, "rebalance", "shop").exit_code == 1
     result = gary(agent, "rebalance", "shop", "--dry-run")
     assert (result.exit_code, result.stdout) == (0, "would move shop/web/1 from n0 to n1: uneven\n")
