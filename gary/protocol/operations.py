@@ -32,10 +32,12 @@ if TYPE_CHECKING:
     from gary.protocol.replies import (
         access,
         backups,
+        common,
         containers,
         deploy,
         diagnostics,
         drills,
+        events,
         images,
         networks,
         nodes,
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
         reports,
         routing,
         status,
+        usage,
         volumes,
     )
 
@@ -185,7 +188,7 @@ VERSION: Operation[nodes.VersionReply] = Operation(
 )
 NODES: Operation[nodes.NodesReply] = Operation("nodes", {_SOCKET | _NO_KEY: "nodes.nodes:nodes"}, "GET /v1/nodes")
 UPGRADE: Operation[nodes.UpgradeReply] = Operation("upgrade", {_SOCKET: "nodes.upgrade:upgrade"}, "GET /v1/upgrade")
-FINISH: Operation[nodes.FinishReply] = Operation("finish", {_SOCKET: "nodes.upgrade:finish"}, "POST /v1/upgrade")
+FINISH: Operation[nodes.UpgradeReply] = Operation("finish", {_SOCKET: "nodes.upgrade:finish"}, "POST /v1/upgrade")
 DOCTOR: Operation[diagnostics.DoctorReply] = Operation(
     "doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK
 )
@@ -199,14 +202,14 @@ JOIN: Operation[nodes.JoinReply] = Operation(
     "join", {_SOCKET: "nodes.join:join"}, "POST /v1/join", *_JOIN, traits=_OWN_NODE | _UNINTERRUPTIBLE
 )
 _LEAVE = (Field("timeout_s", seconds(), LEAVE_TIMEOUT_S), Field("abandon_data", flag, False))
-LEAVE: Operation[nodes.LeaveReply, nodes.LeaveItem] = Operation(
+LEAVE: Operation[nodes.LeaveReply, common.Progress] = Operation(
     "leave", {_SOCKET: "nodes.leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE
 )
 _DRAIN = (Field("node", text(255), None), Field("timeout_s", seconds(), DRAIN_TIMEOUT_S))
 DRAIN: Operation[nodes.DrainReply, nodes.DrainItem] = Operation(
     "drain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE
 )
-UNDRAIN: Operation[nodes.UndrainReply] = Operation(
+UNDRAIN: Operation[nodes.DrainReply] = Operation(
     "undrain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE
 )
 _DRAINED = (Field("drained", flag, None), Field("explain", flag, False))
@@ -267,10 +270,10 @@ GRANT: Operation[access.GrantReply] = Operation(
     "grant", {_ADMIN: "access.grants:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS
 )
 _TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None))
-GRANT_ROLE: Operation[access.GrantRoleReply] = Operation(
+GRANT_ROLE: Operation[access.GrantReply] = Operation(
     "grant_role", {_ADMIN: "access.grants:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS
 )
-GRANT_CLUSTER: Operation[access.GrantClusterReply] = Operation(
+GRANT_CLUSTER: Operation[access.GrantReply] = Operation(
     "grant_cluster",
     {_CLUSTER_ADMIN: "access.grants:grant_cluster"},
     "POST /v1/grants",
@@ -278,7 +281,7 @@ GRANT_CLUSTER: Operation[access.GrantClusterReply] = Operation(
     _GRANT[1],
     traits=_UNINTERRUPTIBLE,
 )
-REVOKE_KEY: Operation[access.RevokeKeyReply] = Operation(
+REVOKE_KEY: Operation[access.GrantReply] = Operation(
     "revoke_key",
     {_CLUSTER_ADMIN: "access.grants:revoke_key"},
     "POST /v1/revocations",
@@ -319,7 +322,7 @@ REMOVE_RECEIVER: Operation[notifications.RemoveReceiverReply] = Operation(
 TEST_RECEIVERS: Operation[notifications.TestReceiversReply] = Operation(
     "test_receivers", {_CLUSTER_ADMIN: "notifications.notify:test"}, "POST /v1/receivers/test", _RECEIVER[1]
 )
-SHARE_LOSSES: Operation[nodes.ShareLossesReply] = Operation(
+SHARE_LOSSES: Operation[common.Empty] = Operation(
     "share_losses", {_NODE: "replies.loss_json:merge"}, "", Field("hosts", array), Field("removed", array)
 )
 SHARE_NOTICES: Operation[notifications.ShareNoticesReply] = Operation(
@@ -373,19 +376,17 @@ STATS: Operation[diagnostics.StatsReply] = Operation("stats", {_VIEW: "status.st
 HOST_STATS: Operation[diagnostics.HostStatsReply] = Operation(
     "host_stats", {_SOCKET | _NO_KEY: "status.stats:host_stats"}, "GET /v1/stats"
 )
-LOCAL_STATS: Operation[diagnostics.LocalStatsReply] = Operation(
-    "local_stats", {_MEMBER: "status.stats:Measurements.report"}
-)
-LOCAL_HOST_STATS: Operation[diagnostics.LocalHostStatsReply] = Operation(
+LOCAL_STATS: Operation[usage.UsageReport] = Operation("local_stats", {_MEMBER: "status.stats:Measurements.report"})
+LOCAL_HOST_STATS: Operation[usage.UsageReport] = Operation(
     "local_host_stats", {_NODE: "status.stats:Measurements.report"}
 )
 
 _EVENTS = (Field("app", text(255), None), _FOLLOW)
 _EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION
-EVENTS: Operation[diagnostics.EventsReply, diagnostics.EventsItem] = Operation(
+EVENTS: Operation[common.Empty, events.EventRow] = Operation(
     "events", {_VIEW | _CLUSTER_VIEW: "status.events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS
 )
-LOCAL_EVENTS: Operation[diagnostics.LocalEventsReply, diagnostics.LocalEventsItem] = Operation(
+LOCAL_EVENTS: Operation[events.LocalEventsReply, events.EventRow] = Operation(
     "local_events", {_NODE: "status.events:local_events"}, "", *_EVENTS
 )
 

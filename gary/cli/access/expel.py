@@ -4,10 +4,9 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, is_interactive, print_json, print_stderr, print_stdout, progress_message
+from gary.cli.terminal import confirm, is_interactive, print_result, print_stderr, print_warnings, progress_message
 from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 
@@ -30,22 +29,21 @@ def expel(
     agent = client(context)
     if is_interactive() and not (yes or as_json or dry_run):
         try:
-            _warn(agent.call(ops.PLAN_EXPULSION, node=node), f"without {node}: ")
+            _warn_without(node, agent.call(ops.PLAN_EXPULSION, node=node)["warnings"])
         except CommandError as error:  # Nothing may prevent the expulsion of a compromised node.
             print_stderr(f"warning: cannot check which services need {node}: {error.message}")
         confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")
-    with progress_message(f"{'checking' if dry_run else 'expelling'} {node}"):
-        answer = agent.call(ops.PLAN_EXPULSION if dry_run else ops.EXPEL, node=node)
-    if as_json:
-        print_json(answer)
-    elif dry_run:
-        print_stdout(f"would expel {answer.get('name')} ({answer.get('node')})")
-        _warn(answer, f"without {node}: ")
+    if dry_run:
+        with progress_message(f"checking {node}"):
+            plan = agent.call(ops.PLAN_EXPULSION, node=node)
+        print_result(plan, f"would expel {plan['name']} ({plan['node']})", as_json=as_json)
+        _warn_without(node, [] if as_json else plan["warnings"])
     else:
-        print_stdout(f"expelled {answer.get('name')} ({answer.get('expelled')})")
-        _warn(answer)
+        with progress_message(f"expelling {node}"):
+            answer = agent.call(ops.EXPEL, node=node)
+        print_result(answer, f"expelled {answer['name']} ({answer['expelled']})", as_json=as_json)
+        print_warnings(() if as_json else answer.get("warnings", ()))
 
 
-def _warn(answer: Answer, condition: str = "") -> None:
-    for warning in answer.get("warnings", ()):
-        print_stderr(f"warning: {condition}{warning}")
+def _warn_without(node: str, warnings: list[str]) -> None:
+    print_warnings(f"without {node}: {warning}" for warning in warnings)

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
@@ -15,6 +15,7 @@ from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
     from gary.cli.access.grants import Terms
+    from gary.protocol.replies.access import AdmitReply, GrantReply
 
 
 @subcommand(
@@ -125,11 +126,11 @@ def grant(
             answer, subject = terms.apply(client(context), app, without_seed(operator)), app
     else:
         raise BadInput("an application and a key are required: gary grant APP KEY")
-    key = str(answer.get("operator") or answer.get("admitted"))
+    key = answer["admitted"] if "admitted" in answer else answer["operator"]
     terms.report(client(context), key, subject, answer, as_json=as_json)
 
 
-def _change_cluster(agent: Client, operator: str, terms: "Terms") -> Answer:
+def _change_cluster(agent: Client, operator: str, terms: "Terms") -> "GrantReply | AdmitReply":
     from gary.cli.access.grants import with_warnings_printed
 
     if terms.expires_s and not terms.role:

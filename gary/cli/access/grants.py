@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer, Client, brief_status
-from gary.cli.output.cells import cell, local_time
+from gary.cli.connection.client import Client, brief_status
+from gary.cli.output.cells import local_time
 from gary.cli.output.tables import TextTable
 from gary.cli.terminal import (
     print_json,
@@ -23,6 +24,14 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import AdmitReply, GrantReply, GrantRow
+
+    class ListedGrant(GrantRow):
+        """``application`` is None for the cluster."""
+
+        application: str | None
+
 
 @dataclass(frozen=True, slots=True)
 class Terms:
@@ -36,14 +45,16 @@ class Terms:
     def options(self) -> dict[str, object]:
         return {"--role": self.role, "--expires": self.expires_s and f"{self.expires_s}s", "--revoke": self.revoke}
 
-    def apply(self, agent: Client, app: str, operator: str) -> Answer:
+    def apply(self, agent: Client, app: str, operator: str) -> GrantReply:
         if self.role or self.expires_s:
             answer = agent.call(ops.GRANT_ROLE, app=app, operator=operator, role=self.role, expires_s=self.expires_s)
         else:
             answer = agent.call(ops.GRANT, app=app, operator=operator, revoke=self.revoke)
         return with_warnings_printed(answer)
 
-    def report(self, agent: Client, key: str, subject: str, answer: Answer, *details: str, as_json: bool) -> None:
+    def report(
+        self, agent: Client, key: str, subject: str, answer: GrantReply | AdmitReply, *details: str, as_json: bool
+    ) -> None:
         """Print the outcome. After a revocation, that includes the grants that the key still has."""
         remaining = grants_of(agent, key) if self.revoke else []
         if as_json:
@@ -55,16 +66,16 @@ class Terms:
             print_stdout(*(f"  {row['application'] or 'the cluster'}: {row['role']}" for row in remaining))
             print_stdout(f"to revoke them all, for ever: {shell_command('gary grant --everywhere {} --revoke', key)}")
 
-    def _outcome(self, key: str, subject: str, answer: Answer, remaining: list[Answer]) -> str:
+    def _outcome(self, key: str, subject: str, answer: GrantReply | AdmitReply, remaining: list[ListedGrant]) -> str:
         if self.revoke:
             return (
                 f"revoked the grant of {key} for {subject}" if remaining else f"{key} no longer has access to {subject}"
             )
-        until = f" until {local_time(answer['expires_at'])}" if answer.get("expires_at") else ""
+        until = f" until {local_time(expires_at)}" if (expires_at := answer.get("expires_at")) else ""
         return f"{key} now has access to {subject}" + (f" with the role {self.role}" if self.role else "") + until
 
 
-def with_warnings_printed(answer: Answer) -> Answer:
+def with_warnings_printed(answer: GrantReply) -> GrantReply:
     print_warnings(answer.get("warnings", ()))
     return answer
 
@@ -79,21 +90,21 @@ def revoke_everywhere(agent: Client, operator: str, *, as_json: bool) -> None:
     print_result(answer, "; ".join(lines), as_json=as_json)
 
 
-def grants_of(agent: Client, key: str) -> list[Answer]:
+def grants_of(agent: Client, key: str) -> list[ListedGrant]:
     """Return the key's valid grants, as far as this user may see them."""
     return [row for row in _all_rows(agent, None) if row["key"] == key and not row["expired"]]
 
 
-def _all_rows(agent: Client, app: str | None) -> list[Answer]:
+def _all_rows(agent: Client, app: str | None) -> list[ListedGrant]:
     """Return the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
     with progress_message("reading the grants"):
-        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST), None)))
+        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST)["grants"], None)))
         if app:
             return rows + _rows_of(agent, app)
         listing = agent.call(ops.PS)
         for name in (row["name"] for row in listing["deployments"]):
             rows += _if_available(name, partial(_rows_of, agent, name))
-    if missing := len(listing.get("withheld", ())) + len(listing.get("unanswered", ())):
+    if missing := len(listing.get("withheld", ())) + len(listing["unanswered"]):
         print_stderr(f"warning: cannot list the grants for {counted(missing, 'other application')}; see 'gary ps'")
     return rows
 
@@ -106,11 +117,11 @@ def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
     table = TextTable("SCOPE", "KEY", "ROLE", "EXPIRES")
     for row in rows:
         expiry = "expired" if row["expired"] else local_time(row["expires_at"]) if row["expires_at"] else "never"
-        table.add(cell(row["application"] or "(cluster)"), cell(row["key"]), cell(row["role"]), expiry)
+        table.add(row["application"] or "(cluster)", row["key"], row["role"], expiry)
     show(table if rows else "no grants to show")
 
 
-def _if_available(scope: str, read: Callable[[], list[Answer]]) -> Iterator[Answer]:
+def _if_available(scope: str, read: Callable[[], list[ListedGrant]]) -> Iterator[ListedGrant]:
     try:
         yield from read()
     except CommandError as error:
@@ -118,9 +129,9 @@ def _if_available(scope: str, read: Callable[[], list[Answer]]) -> Iterator[Answ
         print_stderr(f"warning: cannot list the grants for {scope}: {reason}")
 
 
-def _rows_of(agent: Client, app: str) -> list[Answer]:
-    return _rows(brief_status(agent, app), app)
+def _rows_of(agent: Client, app: str) -> list[ListedGrant]:
+    return _rows(brief_status(agent, app)["grants"], app)
 
 
-def _rows(answer: Answer, application: str | None) -> list[Answer]:
-    return [{"application": application, **grant} for grant in answer["grants"]]
+def _rows(grants: list[GrantRow], application: str | None) -> list[ListedGrant]:
+    return [{"application": application, **grant} for grant in grants]

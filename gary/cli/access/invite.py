@@ -8,7 +8,7 @@ import typer
 from gary.cli.durations import parse_duration_s
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr, print_stdout, show
+from gary.cli.terminal import print_json, print_result, print_stderr, show
 from gary.protocol import operations as ops
 
 
@@ -44,23 +44,20 @@ def invite(
     """
     agent = client(context)
     if list_all:
-        answer = agent.call(ops.INVITATIONS)
-    elif revoke is not None:
-        answer = agent.call(ops.REVOKE, invitation=revoke)
-    else:
-        answer = agent.call(ops.INVITE, uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
-    if as_json:
-        print_json(answer)
-    elif list_all:
         from gary.cli.access.invite_output import invitations_table
 
-        show(invitations_table(answer))
+        listing = agent.call(ops.INVITATIONS)
+        if as_json:
+            print_json(listing)
+        else:
+            show(invitations_table(listing))
     elif revoke is not None:
-        print_stdout(f"revoked {answer.get('revoked')}")
+        revoked = agent.call(ops.REVOKE, invitation=revoke)
+        print_result(revoked, f"revoked {revoked['revoked']}", as_json=as_json)
     else:
-        print_stdout(str(answer.get("token")))
-        until = datetime.datetime.fromtimestamp(int(answer.get("expires_at", 0))).strftime("%Y-%m-%d %H:%M")
-        node_count = "one node" if uses == 1 else f"{uses} nodes"
-        print_stderr(
-            f"the token is valid for {node_count} until {until}; run 'gary join --token-file FILE' on the joining host"
-        )
+        answer = agent.call(ops.INVITE, uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
+        print_result(answer, answer["token"], as_json=as_json)
+        if not as_json:
+            until = datetime.datetime.fromtimestamp(answer["expires_at"]).strftime("%Y-%m-%d %H:%M")
+            valid = f"the token is valid for {'one node' if uses == 1 else f'{uses} nodes'} until {until}"
+            print_stderr(f"{valid}; run 'gary join --token-file FILE' on the joining host")

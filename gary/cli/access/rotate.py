@@ -1,8 +1,7 @@
 """``gary rotate``: replace the root key of the cluster's certificate authority (CA)."""
 
 import datetime
-from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -46,17 +45,12 @@ def rotate(
     if as_json:
         print_json(answer)
         return
-    until = datetime.datetime.fromtimestamp(int(answer.get("until", 0))).strftime("%Y-%m-%d %H:%M:%S")
-    print_stdout(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
-    if away := answer.get("away"):
+    until = datetime.datetime.fromtimestamp(answer["until"]).strftime("%Y-%m-%d %H:%M:%S")
+    print_stdout(f"the cluster's root key is now {answer['root']}; the old key is trusted until {until}")
+    if away := answer["away"]:
         print_stderr(
             f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}"
         )
-    if no_overlap:
-        _warn_about_what_remains(answer)
-
-
-def _warn_about_what_remains(answer: Mapping[str, Any]) -> None:
     if operators := answer.get("operators"):
         print_stderr("these keys keep their access to the cluster:", *(f"  {key}" for key in operators))
         print_stderr("revoke any that you do not recognize with 'gary grant --cluster KEY --revoke'")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from gary.cli.access.grants import Terms
 from gary.cli.connection.client import Answer, Client, brief_status
@@ -18,6 +19,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.spec.external import PREFIX
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import GrantReply
 
 
 class Outcome(StrEnum):
@@ -67,13 +71,14 @@ def change_access(agent: Client, app: str, operator: str, terms: Terms, *, as_js
     Raises ``CommandError`` with the remaining commands if a secret or network could not be changed.
     """
     change, failures = _parse(operator, app, terms), list[tuple[Shared, CommandError]]()
-    revoke, answer = terms.revoke, dict[str, object]()
+    revoke = terms.revoke
+    answer: GrantReply = {"name": app, "operator": change.key, "granted": not revoke}
     with progress_message(f"updating access to {app}"):
         status = brief_status(agent, app)
         parts = _shared_parts(agent, status, change)
         had_access = change.key in status["operators"]
         if change.credential or had_access:
-            answer |= terms.apply(agent, app, str(change.credential.application) if change.credential else change.key)
+            answer = terms.apply(agent, app, str(change.credential.application) if change.credential else change.key)
         for index, shared in enumerate(parts):
             try:
                 parts[index] = replace(shared, outcome=_apply(agent, shared, change))
@@ -83,7 +88,7 @@ def change_access(agent: Client, app: str, operator: str, terms: Terms, *, as_js
     if revoke and not had_access and all(shared.outcome is Outcome.UNCHANGED for shared in parts):
         message = f"cannot revoke the key {change.key}: it is not authorized for {app!r}, its secrets or its networks"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
-    answer |= {"name": app, "operator": change.key, "granted": not revoke, "shared": list(map(asdict, parts))}
+    answer["shared"] = list(map(asdict, parts))
     terms.report(agent, change.key, app, answer, *(f"  {_describe(each, change)}" for each in parts), as_json=as_json)
     if failures:
         raise _incomplete(failures, change)

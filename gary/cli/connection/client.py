@@ -297,7 +297,8 @@ def _permission_denied(path: Path) -> AgentUnreachable:
     )
 
 
-def decoded(text: bytes) -> Answer:
+def decoded(text: bytes) -> Any:
+    """Return the JSON object in ``text``. Its type is that of the operation's reply."""
     try:
         value = json.loads(text)
     except ValueError as error:

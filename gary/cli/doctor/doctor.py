@@ -8,7 +8,6 @@ import typer
 
 from gary.cli.exit_codes import FAILED, AgentUnreachable
 from gary.cli.options import AsJson, Verbose, client
-from gary.cli.output.cells import rows_of
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, progress_message, show
 from gary.model.errors import ConfigError
@@ -17,6 +16,7 @@ from gary.protocol import operations as ops
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts
     from gary.core.host.engines import EngineFacts
+    from gary.protocol.replies.diagnostics import DoctorOutput
 
 ENGINE_TIMEOUT_S = 2.0
 
@@ -38,15 +38,17 @@ def doctor(context: typer.Context, as_json: AsJson = False, verbose: Verbose = F
         try:
             answer = agent.call(ops.DOCTOR)
         except AgentUnreachable as error:
-            answer = {}
+            host_access = None
             findings = examine(_facts_without_agent(error, os.environ) if agent.is_local else _remote_facts(error))
         else:
-            findings = [*examine(_facts_with_agent(agent.address)), *map(finding_from, rows_of(answer, "findings"))]
+            findings = [*examine(_facts_with_agent(agent.address)), *map(finding_from, answer["findings"])]
             findings += application_findings(answer.get("other_deployments", ()))
+            host_access = answer["host_access"]
     verdict = worst(finding.verdict for finding in findings)
     if as_json:
         rows = [finding.to_json() for finding in findings]
-        print_json({"verdict": verdict.value, "findings": rows, "host_access": answer.get("host_access")})
+        output: DoctorOutput = {"verdict": verdict.value, "findings": rows, "host_access": host_access}
+        print_json(output)
     else:
         from gary.cli.doctor.doctor_output import findings_page
 

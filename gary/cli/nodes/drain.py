@@ -1,18 +1,21 @@
 """``gary drain`` and ``gary undrain``: take a node out of service for maintenance, and put it back."""
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client
-from gary.cli.connection.streamed_result import streamed_result
+from gary.cli.connection.client import Client
+from gary.cli.connection.streamed_result import final_result
 from gary.cli.options import AsJson, MoveData, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_result, print_stderr, print_stdout, print_warnings
 from gary.protocol import operations as ops
 from gary.protocol.operations import DRAIN_TIMEOUT_S
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import DrainReply
 
 OptionalNode = Annotated[
     str | None,
@@ -52,9 +55,9 @@ def drain(
         raise
     if as_json:
         return
-    print_stdout(f"drained {result.get('name')}")
+    print_stdout(f"drained {result['name']}")
     staying = [f"  {row['application']}/{row['slot']}" for row in result.get("staying", ())]
-    staying += [f"  those of deployment {id[:8]}, to which you have no access" for id in result.get("withheld", ())]
+    staying += [f"  those of deployment {id!s:.8}, to which you have no access" for id in result.get("withheld", ())]
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
     print_warnings(result.get("warnings", ()))
@@ -74,11 +77,12 @@ def warn_about_protection(agent: Client, node: str | None, *, as_json: bool) -> 
 
 def drain_node(
     agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool, warnings: Sequence[str] = ()
-) -> Answer:
+) -> "DrainReply":
     """Drain ``node``, or this node, while showing the progress. Return the result."""
     items = agent.stream(ops.DRAIN, node=node, timeout_s=timeout_s)
-    result = streamed_result(
-        items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json, warnings=warnings
+    awaited = "the node was drained; check with 'gary nodes'"
+    result = final_result(
+        items, lambda item: item if "drained" in item else None, awaited, as_json=as_json, warnings=warnings
     )
     if not moves_data or not (result.get("staying") or result.get("withheld")):
         return result
@@ -95,5 +99,5 @@ def undrain(context: typer.Context, node: OptionalNode = None, as_json: AsJson =
     Global services start there at once. Other replicas do not move back until you run 'gary rebalance'.
     """
     answer = client(context).call(ops.UNDRAIN, node=node)
-    outcome = f"{answer.get('name')} takes replicas again; to move some there now, run: gary rebalance"
+    outcome = f"{answer['name']} takes replicas again; to move some there now, run: gary rebalance"
     print_result(answer, outcome, as_json=as_json)

@@ -72,7 +72,7 @@ def join(
         print_json(answer)
         return
     outcome = "this node is already in the cluster, so the token was not used" if answer.get("already") else "joined"
-    print_stdout(f"{outcome}; the cluster has {answer.get('nodes', '?')} nodes")
+    print_stdout(f"{outcome}; the cluster has {answer['nodes']} nodes")
     if namesakes := answer.get("namesakes"):
         warn_about_duplicate_name(
             f"this node and the node at {', '.join(namesakes)} are both named {answer.get('name')!r}"

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.streamed_result import streamed_result
+from gary.cli.connection.streamed_result import final_result
 from gary.cli.exit_codes import BadInput
 from gary.cli.nodes.drain import drain_node, warn_about_protection
 from gary.cli.options import AsJson, MoveData, client
@@ -44,6 +44,6 @@ def leave(
     options = {"abandon_data": True} if abandon_data else {}
     awaited = "the node had left the cluster; check with 'gary nodes' on another node"
     items = client(context).stream(ops.LEAVE, timeout_s=timeout_s, **options)
-    streamed_result(items, "left", awaited, as_json=as_json, warnings=warnings)
+    final_result(items, lambda item: item if "left" in item else None, awaited, as_json=as_json, warnings=warnings)
     if not as_json:
         print_stdout("left the cluster")

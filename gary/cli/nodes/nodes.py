@@ -44,7 +44,7 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
     from gary.cli.nodes.nodes_output import nodes_table
 
     show(nodes_table(answer))
-    names = Counter(node.get("name") for node in answer.get("nodes", ()) if node.get("status") == "alive")
+    names = Counter(node["name"] for node in answer["nodes"] if node["status"] == "alive")
     for name, count in names.items():
         if count > 1:
             warn_about_duplicate_name(f"{count} nodes are named {name!r}")

@@ -2,29 +2,37 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from rich.console import RenderableType
 
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import cell, rows_of
 from gary.cli.output.styles import node_label, styled_state
 from gary.cli.output.tables import TextTable
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import UpgradeReply
 
-def upgrade_table(answer: Answer) -> RenderableType:
+
+def upgrade_table(answer: UpgradeReply) -> RenderableType:
     table = TextTable("NAME", "STATUS", "GARY", "UPGRADED")
-    for node in rows_of(answer, "nodes"):
-        upgraded = "yes" if node.get("is_upgraded") else "no"
-        table.add(node_label(node), styled_state(node.get("status")), cell(node.get("version")) or "?", upgraded)
+    for node in answer["nodes"]:
+        upgraded = "yes" if node["is_upgraded"] else "no"
+        table.add(
+            node_label(node["name"], is_own=node["self"]),
+            styled_state(node["status"]),
+            node["version"] or "?",
+            upgraded,
+        )
     return table
 
 
-def upgrade_step(answer: Answer) -> str:
+def upgrade_step(answer: UpgradeReply) -> str:
     """Return a line that summarizes the progress of the cluster's upgrade and names the next step."""
-    nodes = list(rows_of(answer, "nodes"))
-    older = [cell(node.get("name")) for node in nodes if not node.get("is_upgraded")]
+    nodes = answer["nodes"]
+    older = [node["name"] for node in nodes if not node["is_upgraded"]]
     if older:
         return f"{len(nodes) - len(older)} of {len(nodes)} nodes are upgraded; still to upgrade: {', '.join(older)}"
-    if answer.get("has_ended"):
+    if answer["has_ended"]:
         return "the upgrade is finished"
     return (
         "all nodes are upgraded and can still be downgraded; 'gary upgrade --finish' enables the new features and "

@@ -27,5 +27,5 @@ def version(context: typer.Context, as_json: AsJson = False) -> None:
         print_json(answer)
         return
     print_stdout(f"gary {__version__}")
-    print_stdout(f"agent {answer.get('version')}, protocol {answer.get('protocol')}, node {answer.get('name')}")
-    print_stdout(f"node id {answer.get('node')}")
+    print_stdout(f"agent {answer['version']}, protocol {answer['protocol']}, node {answer['name']}")
+    print_stdout(f"node id {answer['node']}")

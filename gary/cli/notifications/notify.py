@@ -56,12 +56,12 @@ def add(
         answer = client(context).call(ops.ADD_RECEIVER, url=url, name=_valid(name), heartbeat=heartbeat)
     if as_json:
         print_json(answer)
-    elif answer.get("added"):
-        check = shell_command("gary notify test {}", answer.get("name"))
-        print_stdout(f"added the receiver {answer.get('name')}; to try it, run: {check}")
-        print_warnings(answer.get("warnings", ()))
+    elif answer["added"] is True:
+        check = shell_command("gary notify test {}", answer["name"])
+        print_stdout(f"added the receiver {answer['name']}; to try it, run: {check}")
+        print_warnings(answer["warnings"])
     else:
-        print_stdout(f"the receiver {answer.get('name')} already has this URL")
+        print_stdout(f"the receiver {answer['name']} already has this URL")
 
 
 @subcommand("gary notify list", name="list")
@@ -74,15 +74,13 @@ def list_receivers(context: typer.Context, as_json: AsJson = False) -> None:
     if as_json:
         print_json(answer)
         return
-    from gary.cli.output.cells import cell, local_time, rows_of
+    from gary.cli.output.cells import local_time
     from gary.cli.output.tables import TextTable
 
     table = TextTable("NAME", "URL", "GETS", "ADDED", "LAST ERROR", prose=("LAST ERROR",))
-    for row in rows_of(answer, "receivers"):
-        gets, added = "heartbeats" if row.get("heartbeat") else "messages", local_time(row.get("added_at"))
-        table.add(
-            cell(row.get("name")), f"{cell(row.get('scheme'))}://***", gets, added, cell(row.get("failure") or "-")
-        )
+    for row in answer["receivers"]:
+        gets, added = "heartbeats" if row["heartbeat"] else "messages", local_time(row["added_at"])
+        table.add(row["name"], f"{row['scheme']}://***", gets, added, row["failure"] or "-")
     show(table)
 
 
@@ -115,7 +113,7 @@ def send_test(
     """
     with progress_message("sending a test message"):
         answer = client(context).call(ops.TEST_RECEIVERS, name=_valid(name))
-    results, host = answer.get("results", ()), answer.get("node_name")
+    results, host = answer["results"], answer["node_name"]
     if as_json:
         print_json(answer)
     else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, TypeVar
 
 from gary.cli.connection.client import Answer
 from gary.cli.terminal import displayed
@@ -13,6 +13,7 @@ from gary.model.reasons import describe
 from gary.text.printable import printable
 
 _ID_SHOWN = 12
+Row = TypeVar("Row", bound=Answer)
 
 
 def rows_of(answer: Answer, key: str) -> list[Answer]:
@@ -21,7 +22,7 @@ def rows_of(answer: Answer, key: str) -> list[Answer]:
     return [row for row in rows if isinstance(row, Mapping)] if isinstance(rows, list) else []
 
 
-def in_slot_order(rows: list[Answer]) -> list[Answer]:
+def in_slot_order(rows: list[Row]) -> list[Row]:
     """Return ``rows`` with the replicas of global services sorted by node name. Agents sort them by node ID."""
     places = [place for place, row in enumerate(rows) if is_node_id(index_of(cell(row.get("slot"))))]
     named = sorted((rows[place] for place in places), key=lambda row: slot_order(displayed(cell(row.get("slot")))))

@@ -7,11 +7,14 @@ no command has to. ``gary.core.commands.slot_names`` turns a name back into the 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
 
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id, normalized_name
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow
 
 _NODE_IN_SLOT = re.compile(r"(?<=[\w-]/)[0-9a-f]{32}(?![\w/])")
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -20,7 +23,7 @@ _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 class SlotLabels:
     """Renames slots. ``list_nodes`` asks the agent, and is called only when a text has a node ID that is new."""
 
-    def __init__(self, list_nodes: Callable[[], Mapping[str, Any]]) -> None:
+    def __init__(self, list_nodes: Callable[[], Any]) -> None:
         self._list_nodes = list_nodes
         self._labels: dict[NodeId, str] = {}
 
@@ -31,23 +34,23 @@ class SlotLabels:
     def _label(self, node: NodeId) -> str:
         if node not in self._labels:
             try:
-                rows = self._list_nodes().get("nodes", ())
+                rows = self._list_nodes()["nodes"]
             except GaryError:
-                rows = ()  # The text may be the error about this very agent, and is still correct with the ID.
+                rows = []  # The text may be the error about this very agent, and is still correct with the ID.
             self._labels |= {node: node, **_labels_of(rows)}
         return self._labels[node]
 
 
-def _labels_of(rows: Sequence[Mapping[str, Any]]) -> dict[NodeId, str]:
+def _labels_of(rows: Sequence[NodeRow | ExpelledNode]) -> dict[NodeId, str]:
     """Return a label for each node. A name that several nodes have is for the live one, if there is only one."""
-    by_name: dict[str, list[Mapping[str, Any]]] = {}
+    by_name: dict[str, list[NodeRow | ExpelledNode]] = {}
     for row in rows:
         # Names come from other hosts, and end up in commands that people paste into a shell.
-        if _NAME.fullmatch(name := str(row.get("name", ""))) and not is_node_id(name):
+        if _NAME.fullmatch(name := row["name"]) and not is_node_id(name):
             by_name.setdefault(normalized_name(name), []).append(row)
-    labels = {str(row.get("node")): str(row.get("node")) for row in rows}
+    labels = {row["node"]: row["node"] for row in rows}
     for named in by_name.values():
-        live = [row for row in named if row.get("status") in ("alive", "suspect")]
-        if len(meant := {str(row.get("node")): str(row["name"]) for row in live or named}) == 1:
+        live = [row for row in named if row["status"] in ("alive", "suspect")]
+        if len(meant := {row["node"]: row["name"] for row in live or named}) == 1:
             labels |= meant
     return labels

@@ -10,7 +10,6 @@ from rich.console import Console, ConsoleOptions
 from rich.segment import Segment
 from rich.text import Text
 
-from gary.cli.connection.client import Answer
 from gary.cli.output.cells import cell
 from gary.cli.output.wrapping import wrapped
 
@@ -60,10 +59,8 @@ def state_counts(states: Iterable[object]) -> Text:
     )
 
 
-def node_label(node: Answer) -> Text:
-    return Text(
-        cell(node.get("name")) + (" (this node)" if node.get("self") else ""), "bold" if node.get("self") else ""
-    )
+def node_label(name: str, *, is_own: bool) -> Text:
+    return Text(f"{name} (this node)", "bold") if is_own else Text(name)
 
 
 @dataclass(frozen=True, slots=True)

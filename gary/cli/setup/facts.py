@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
@@ -14,6 +14,11 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.text.host_and_port import split_address
 from gary.text.text_files import TextFileError
 from gary.text.toml_files import parse_toml
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import NodesReply, VersionReply
+    from gary.protocol.replies.status import PsReply
+    from gary.protocol.replies.volumes import VolumesReply
 
 _GONE: Final = ("left", "expelled")
 _DOCKER_HOST: Final = "unix:///run/docker.sock"
@@ -126,7 +131,8 @@ def parse_facts(output: str, user: str, ssh_ip: str) -> HostFacts:
 
 
 def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_ip: str) -> HostFacts:
-    version, nodes, ps, volumes = (json.loads(found.get(n) or "{}") for n in ("version", "nodes", "ps", "volumes"))
+    version: VersionReply = json.loads(found.get("version") or "{}")  # Without an agent, it has only that key.
+    nodes, ps, volumes = (json.loads(found.get(name) or "{}") for name in ("nodes", "ps", "volumes"))
     ip, port = split_address(settings.get("advertise") or settings.get("bind") or f"0.0.0.0:{DEFAULT_PORT}")
     tcp = (port, port + 1, int(settings.get("content_port", port + 2)))
     udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
@@ -169,18 +175,17 @@ def _listed(value: Any) -> tuple[str, ...]:
     return tuple(filter(None, map(str.strip, value.split(",") if isinstance(value, str) else value)))
 
 
-def _agent(
-    version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str, Any], volumes: Mapping[str, Any]
-) -> Agent:
-    (own,) = (row for row in nodes["nodes"] if row.get("self"))
-    known = (row["node"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE)
+def _agent(version: VersionReply, nodes: NodesReply, ps: PsReply, volumes: VolumesReply) -> Agent:
+    members = [row for row in nodes["nodes"] if "address" in row]
+    (own,) = (row for row in members if row["self"])
+    known = (row["node"] for row in members if row is not own and row["status"] not in _GONE)
     peers = frozenset((*known, *nodes.get("unseen", ())))
     deployments = tuple(row["name"] for row in ps["deployments"])
-    dead = peers - {row["node"] for row in nodes["nodes"] if row["status"] in ("alive", "suspect")}
+    dead = peers - {row["node"] for row in members if row["status"] in ("alive", "suspect")}
     # An image that is not mounted does not tell whether it has live data.
     replicated = frozenset(row["deployment"] for row in volumes.get("stores", ()) if row["has_live_data"] is not False)
     ip = split_address(own["address"])[0]
-    rows = (row for row in (*nodes["nodes"], *nodes.get("unseen_nodes", ())) if row["node"] in dead)
+    rows = (row for row in members + nodes.get("unseen_nodes", []) if row["node"] in dead)
     described = tuple(DeadNode(row["node"], row["name"], split_address(row["address"])[0]) for row in rows)
     applications = tuple(row["name"] for row in ps["deployments"] if is_application(row))
     return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated, described, applications)

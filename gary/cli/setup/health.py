@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Final, TypeVar
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from gary.cli.setup.session import Host, on_each
 from gary.model.errors import CommandError
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import DoctorOutput, FindingRow
+    from gary.protocol.replies.nodes import NodesReply
+    from gary.protocol.replies.status import PsReply
 
 POLL_INTERVAL_S: Final = 1.0
 SETTLE_S: Final = 45.0
@@ -27,13 +32,18 @@ def lasting_problems(hosts: Sequence[Host], accepted: Collection[str], timeout_s
     return _poll(lambda: [text for key, text in problems_of(hosts).items() if key not in accepted], bool, timeout_s)
 
 
-def lasting_findings(host: Host) -> list[Mapping[str, str]]:
+def lasting_findings(host: Host) -> list[FindingRow]:
     """Return the warnings and problems of ``gary doctor``. A problem has some time to end, as after a start."""
     return _poll(
-        lambda: [finding for finding in host.shell.gary("doctor")["findings"] if finding["verdict"] != "ok"],
+        lambda: [finding for finding in run_doctor(host)["findings"] if finding["verdict"] != "ok"],
         lambda findings: any(finding["verdict"] == "problem" for finding in findings),
         SETTLE_S,
     )
+
+
+def run_doctor(host: Host) -> DoctorOutput:
+    output: DoctorOutput = host.shell.gary("doctor")
+    return output
 
 
 def _poll(read: Callable[[], T], is_bad: Callable[[T], bool], timeout_s: float) -> T:
@@ -45,7 +55,9 @@ def _poll(read: Callable[[], T], is_bad: Callable[[T], bool], timeout_s: float) 
 
 def _problems(host: Host) -> Iterator[tuple[str, str]]:
     try:
-        nodes, ps, doctor = (host.shell.gary(command) for command in ("nodes", "ps", "doctor"))
+        nodes: NodesReply = host.shell.gary("nodes")
+        ps: PsReply = host.shell.gary("ps")
+        doctor = run_doctor(host)
     except CommandError as error:
         yield f"agent {host.name}", error.message
         return

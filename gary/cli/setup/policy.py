@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from gary.cli.setup.facts import HostFacts
 from gary.core.host.host_policy import ALL, Access, HostUse, Policy, normalised
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import HostNeed
 
 _SETTINGS = ("declines", "bind_dirs", "allowed_resources")
 
@@ -47,7 +50,7 @@ def describe(policy: Policy) -> str:
     return "decline all host access" + (exceptions and f" except {exceptions}")
 
 
-def refusals(policy: Policy, needs: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+def refusals(policy: Policy, needs: Iterable[HostNeed]) -> Iterator[str]:
     """Yield a line for each of ``needs``, from ``gary doctor --json``, that ``policy`` forbids."""
     policy = Policy(policy.declines, tuple(map(normalised, policy.bind_dirs)), (), policy.allowed_resources)
     for row in needs:

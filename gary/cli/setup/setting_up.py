@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
@@ -17,7 +17,7 @@ from gary.cli.connection.ssh.addresses import SshAddress, parse_destinations
 from gary.cli.connection.ssh.client import RemoteClient
 from gary.cli.exit_codes import FAILED, BadInput, LongError
 from gary.cli.setup.facts import HostFacts, split_facts
-from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
+from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of, run_doctor
 from gary.cli.setup.lost_cluster import replacement_notes, replaces_cluster
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
@@ -37,6 +37,11 @@ from gary.model.versions import is_too_old
 from gary.protocol import operations as ops
 from gary.text.host_and_port import join_address
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import ExpelReply, InviteReply
+    from gary.protocol.replies.diagnostics import FindingRow
+    from gary.protocol.replies.nodes import UpgradeReply, VersionReply
 
 _UPLOAD: Final = "/var/cache/gary-setup/upload"
 
@@ -78,7 +83,8 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
         setup.upgrade(steps)
         setup.join(steps)
         setup.retire(steps)
-        cluster = str(setup.chosen[0].shell.gary("version")["cluster"])
+        version: VersionReply = setup.chosen[0].shell.gary("version")
+        cluster = version["cluster"]
         last = [host.shell.address for host in hosts if host.facts.only_votes]
         is_replacing = is_replacing and cluster != session.cluster  # A stopped agent may have brought it back.
         if is_replacing and session.unchosen:
@@ -125,7 +131,8 @@ class _Setup:
         """The plan knows only the hosts that were listed. A running agent knows the others too."""
         versions = {host.name: host.facts.version for host in self._hosts}
         if member := next((host for host in self._hosts if host.facts.agent and host.facts.agent.peers), None):
-            others = {row["name"]: row["version"] for row in member.shell.gary("upgrade")["nodes"]}
+            upgrade: UpgradeReply = member.shell.gary("upgrade")
+            others = {row["name"]: row["version"] for row in upgrade["nodes"]}
             check_versions(self._plans, others | versions)
 
     def _changed_settings(self, host: HostFacts) -> str:
@@ -144,7 +151,7 @@ class _Setup:
         """Raise if a host would refuse something that its applications use now. Nothing has been changed yet."""
         in_use = [h for h in self.chosen if h.name in self._policies and h.facts.agent and h.facts.agent.deployments]
         with progress_message("checking what the applications need"):
-            answers = on_each(in_use, lambda host: host.shell.gary("doctor").get("host_access"))
+            answers = on_each(in_use, lambda host: run_doctor(host).get("host_access"))
         refused: set[str] = set()
         for host, needs in zip(in_use, answers, strict=True):
             if needs is None:
@@ -260,8 +267,8 @@ class _Setup:
         for host in self.chosen:
             if plans[host.name].joins:
                 with steps.step(host.name, "joining the cluster"):
-                    token = str(_with_ca_key(members, "invite", "--expires", "10m")["token"])
-                    host.shell.gary("join", "--token-file", "-", secret=token)
+                    invitation: InviteReply = _with_ca_key(members, "invite", "--expires", "10m")
+                    host.shell.gary("join", "--token-file", "-", secret=invitation["token"])
             if host.facts.lacks_socket_access:
                 host.shell.run("add_the_user_to_the_group", host.facts.user, host.facts.socket_group)
 
@@ -272,7 +279,7 @@ class _Setup:
                 knowing = [h for h in self._hosts if h.facts.agent and dead.node in h.facts.agent.peers]
                 knowing.sort(key=lambda host: not (host.facts.agent and dead in host.facts.agent.dead_nodes))
                 with steps.step(name, f"expelling the dead node {dead.node[:8]}"):
-                    answer = _with_ca_key(knowing or self._hosts, "expel", dead.node, "--yes")
+                    answer: ExpelReply = _with_ca_key(knowing or self._hosts, "expel", dead.node, "--yes")
                 for warning in answer.get("warnings", ()):
                     print_stderr(f"warning: {warning}")
 
@@ -306,17 +313,17 @@ def _grant_key(hosts: Sequence[Host]) -> bool:
     with contextlib.ExitStack() as cleanup:
         agents = [cleanup.enter_context(contextlib.closing(RemoteClient([h.shell.address], key_file))) for h in hosts]
         states = [agent.call(ops.TRUST) for agent in agents]
-        wanted = {"key": load_key(key_file).public.hex(), "role": "admin", "expires_at": None}
-        if not any(wanted.items() <= grant.items() for state in states for grant in state["grants"]):
+        wanted = load_key(key_file).public.hex(), "admin", None
+        if wanted not in ((row["key"], row["role"], row["expires_at"]) for state in states for row in state["grants"]):
             holder = next((agent for agent, state in zip(agents, states, strict=True) if state["vouches"]), agents[0])
             holder.call(ops.GRANT_CLUSTER, operator=holder.credential(""), role="admin")
-        return bool(agents[0].call(ops.UPGRADE)["has_ended"])
+        return agents[0].call(ops.UPGRADE)["has_ended"]
 
 
 def _report(
     session: Session, rows: Sequence[Mapping[str, Any]], is_finished: bool, *, is_replacing: bool = False
 ) -> None:
-    findings = [(row["host"], finding) for row in rows for finding in row["findings"]]
+    findings: list[tuple[str, FindingRow]] = [(row["host"], finding) for row in rows for finding in row["findings"]]
     has_problems = any(finding["verdict"] == "problem" for _, finding in findings)
     if session.as_json:
         outcome = {"upgrade_finished": is_finished, "new_cluster": is_replacing}

@@ -6,7 +6,7 @@ An older agent does not report mounts, so they are read from the containers.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from gary.cli.setup.host_containers import list_containers
 from gary.cli.setup.session import Host, on_each
@@ -16,9 +16,10 @@ from gary.runtime.docker.api import LABEL_DEPLOYMENT, LABEL_SLOT
 from gary.spec import Mount, MountType
 from gary.spec.host_data import is_among_system_files
 
-_SINCE: Final = (0, 18)
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import PsReply, StatusReply
 
-Json = Mapping[str, Any]
+_SINCE: Final = (0, 18)
 
 
 def staying_services(hosts: Sequence[Host]) -> dict[str, str]:
@@ -39,13 +40,16 @@ def staying_notes(services: Mapping[str, str]) -> list[str]:
 
 def _on_host(host: Host) -> Iterator[tuple[str, str]]:
     containers = list_containers(host)
+    if not containers:
+        return
+    listing: PsReply = host.shell.gary("ps")
     deployments = {each["labels"].get(LABEL_DEPLOYMENT) for each in containers}
-    for row in host.shell.gary("ps")["deployments"] if containers else ():
+    for row in listing["deployments"]:
         if row["id"] in deployments:
             yield from newly_tied(host.shell.gary("status", row["name"]), containers)
 
 
-def newly_tied(status: Json, containers: Sequence[Json]) -> Iterator[tuple[str, str]]:
+def newly_tied(status: StatusReply, containers: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:
     """Yield the services of an older agent's ``status`` that have no home yet, and will get one, with their data."""
     with_home = {service_of(row["slot"]) for row in status.get("data", ())}
     with_home.update(service_of(slot) for group in status.get("replication", ()) for slot in group["slots"])

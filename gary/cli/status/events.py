@@ -26,5 +26,5 @@ def events(
     for item in client(context).stream(ops.EVENTS, app=deployment and deployment.lower(), follow=follow):
         if as_json:
             print_json(item)
-        else:
+        elif "at" in item or "lost" in item:
             print_stdout(event_line(item))

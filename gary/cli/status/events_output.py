@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import cell, local_time, reason_cell, short_id
+from typing import TYPE_CHECKING
+
+from gary.cli.output.cells import local_time, reason_cell, short_id
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.events import EventRow
 
 
-def event_line(item: Answer) -> str:
+def event_line(item: EventRow | Gap) -> str:
     """Format an event as one line: local time, node, kind, deployment and replica, and message."""
-    if "lost" in item:
+    if "at" not in item:
         return f"({item['lost']} events were dropped in transit)"
-    stamp = local_time(item.get("at"))
-    subject = "/".join(str(part) for part in (item.get("deployment"), item.get("slot")) if part)
-    fields = [stamp, cell(item.get("node_name") or short_id(item.get("node"))), cell(item.get("kind")), subject]
-    return "  ".join(field for field in fields if field) + f": {reason_cell(item.get('message'))}"
+    subject = "/".join(filter(None, (item["deployment"], item["slot"])))
+    fields = [local_time(item["at"]), item["node_name"] or short_id(item["node"]), item["kind"], subject]
+    return "  ".join(filter(None, fields)) + f": {reason_cell(item['message'])}"

@@ -4,12 +4,12 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from gary.cli.application_names import hint_if_service_name, is_application
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client, split_source
 from gary.cli.subcommands import subcommand
@@ -18,6 +18,9 @@ from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import ApplicationStats, StatsOutput
 
 APPLICATIONS_AT_ONCE = 32
 INTERVAL_S = 1.0
@@ -48,45 +51,51 @@ def stats(
     agent = client(context)
     measure = partial(_of_cluster, agent) if source is None else _of_source(agent, source.lower())
     if not no_stream:
-        live.watch(live.polled(measure, INTERVAL_S), stats_page, as_json=as_json)
+        page: Any = stats_page
+        live.watch(live.polled(measure, INTERVAL_S), page, as_json=as_json)
     elif as_json:
         print_json(measure())
     else:
         show(stats_page(measure()))
 
 
-def _of_source(agent: Client, source: str) -> Callable[[], Answer]:
+def _of_source(agent: Client, source: str) -> Callable[[], "StatsOutput"]:
     app, service, index = split_source(source)
     if index is not None:
         raise BadInput(f"invalid name {source!r}: expected APP or APP/SERVICE")
     with hint_if_service_name(agent, app, lambda found: shell_command("gary stats {}/{}", found, app)):
-        services = [row["name"] for row in brief_status(agent, app).get("services", ())]
+        services = [row["name"] for row in brief_status(agent, app)["services"]]
     if service is not None and service not in services:
         hint = f"the services of {app} are {listed(services)}"
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
 
-    def measure() -> Answer:
+    def measure() -> "StatsOutput":
         answer = agent.call(ops.STATS, app=app)
-        replicas = [row for row in answer.get("replicas", ()) if service in (None, row.get("service"))]
-        hosts = [row for row in answer.get("hosts", ()) if any(row.get("node") == one.get("node") for one in replicas)]
-        application = {"name": app, "replicas": replicas, "unavailable": None}
+        replicas = [row for row in answer["replicas"] if service in (None, row["service"])]
+        hosts = [row for row in answer["hosts"] if any(row["node"] == one["node"] for one in replicas)]
+        application: ApplicationStats = {"name": app, "replicas": replicas, "unavailable": None}
         return {"at": time.time(), "applications": [application], "hosts": hosts, "unanswered": [], "withheld": []}
 
     return measure
 
 
-def _of_cluster(agent: Client) -> Answer:
+def _of_cluster(agent: Client) -> "StatsOutput":
     listing = agent.call(ops.PS)
-    names = [row["name"] for row in listing.get("deployments", ()) if is_application(row)]
+    names = [row["name"] for row in listing["deployments"] if is_application(row)]
     with ThreadPoolExecutor(1 + APPLICATIONS_AT_ONCE) as pool:
         hosts = pool.submit(agent.call, ops.HOST_STATS)
         applications = list(pool.map(partial(_of_application, agent), names))
-    hidden = {key: listing.get(key, []) for key in ("unanswered", "withheld")}
-    return {"at": time.time(), "applications": applications, "hosts": hosts.result().get("hosts", []), **hidden}
+    return {
+        "at": time.time(),
+        "applications": applications,
+        "hosts": hosts.result()["hosts"],
+        "unanswered": listing["unanswered"],
+        "withheld": listing.get("withheld", []),
+    }
 
 
-def _of_application(agent: Client, name: str) -> Answer:
+def _of_application(agent: Client, name: str) -> "ApplicationStats":
     try:
-        return {"name": name, "replicas": agent.call(ops.STATS, app=name).get("replicas", []), "unavailable": None}
+        return {"name": name, "replicas": agent.call(ops.STATS, app=name)["replicas"], "unavailable": None}
     except CommandError as error:
         return {"name": name, "replicas": [], "unavailable": error.message}

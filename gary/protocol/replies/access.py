@@ -1,19 +1,120 @@
-"""The replies about access."""
+"""The replies about trust and access: invitations, expulsions, the CA and grants. Times are Unix times."""
 
-from typing import Any
+from typing import NotRequired, TypedDict, final
 
-TrustReply = dict[str, Any]
-InviteReply = dict[str, Any]
-InvitationsReply = dict[str, Any]
-RevokeReply = dict[str, Any]
-PlanExpulsionReply = dict[str, Any]
-ExpelReply = dict[str, Any]
-RotateReply = dict[str, Any]
-ExportCaReply = dict[str, Any]
-ImportCaReply = dict[str, Any]
-AdmitReply = dict[str, Any]
-GrantReply = dict[str, Any]
-GrantRoleReply = dict[str, Any]
-GrantClusterReply = dict[str, Any]
-RevokeKeyReply = dict[str, Any]
-CheckGrantReply = dict[str, Any]
+from gary.protocol.replies.common import Fields
+
+
+class GrantRow(TypedDict):
+    key: str
+    role: str
+    expires_at: int | None
+    expired: bool
+    granted_on: str
+
+
+class OwnCertificate(TypedDict):
+    root: str
+    present: bool
+
+
+class Expulsion(TypedDict):
+    node: str
+    name: str
+    by: list[str]
+    at: float
+    opponents: list[str]
+
+
+class TrustReply(TypedDict):
+    cluster: str
+    vouches: bool
+    certificate: OwnCertificate
+    roots: list[str]
+    trusted_until: list[int]
+    expelled: list[Expulsion]
+    operators: list[str]
+    grants: list[GrantRow]
+
+
+class InviteReply(TypedDict):
+    token: str
+    id: str
+    uses: int
+    expires_at: int
+    address: str
+
+
+class InvitationRow(TypedDict):
+    id: str
+    state: str
+    uses: int
+    admitted: list[str]
+    expires_at: int
+
+
+class InvitationsReply(TypedDict):
+    invitations: list[InvitationRow]
+
+
+class RevokeReply(TypedDict):
+    revoked: str
+
+
+class PlanExpulsionReply(TypedDict):
+    node: str
+    name: str
+    warnings: list[str]
+
+
+class ExpelReply(TypedDict):
+    expelled: str
+    name: str
+    warnings: NotRequired[list[str]]
+
+
+class RotateReply(TypedDict):
+    """Only an urgent rotation has the optional fields. The CLI of 0.17 needs ``outdated``."""
+
+    root: str
+    until: int
+    away: list[str]
+    operators: NotRequired[list[str]]
+    outdated: NotRequired[list[str]]
+
+
+class ExportCaReply(TypedDict):
+    cluster: str
+    root: str
+    key: str
+
+
+class ImportCaReply(TypedDict):
+    root: str
+    changed: bool
+
+
+@final
+class AdmitReply(TypedDict):
+    admitted: str
+
+
+@final
+class GrantReply(TypedDict):
+    """A change for the cluster has no ``name``. A revocation has no ``role`` and no ``expires_at``.
+
+    ``gary grant --with-shared`` adds what has happened to each ``shared`` secret and network.
+    """
+
+    name: NotRequired[str]
+    operator: str
+    granted: bool
+    role: NotRequired[str]
+    expires_at: NotRequired[int | None]
+    warnings: NotRequired[list[str]]
+    shared: NotRequired[list[Fields]]
+
+
+class CheckGrantReply(TypedDict):
+    may_use: bool
+    has_lost: bool

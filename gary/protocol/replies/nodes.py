@@ -1,17 +1,162 @@
-"""The replies about nodes."""
+"""The replies about the cluster's nodes: their versions, joining, leaving and draining."""
 
-from typing import Any
+from typing import Literal, NotRequired, TypedDict, final
 
-VersionReply = dict[str, Any]
-NodesReply = dict[str, Any]
-UpgradeReply = dict[str, Any]
-FinishReply = dict[str, Any]
-JoinReply = dict[str, Any]
-LeaveReply = dict[str, Any]
-LeaveItem = dict[str, Any]
-DrainReply = dict[str, Any]
-DrainItem = dict[str, Any]
-UndrainReply = dict[str, Any]
-DrainNodeReply = dict[str, Any]
-StayingReply = dict[str, Any]
-ShareLossesReply = dict[str, Any]
+from gary.protocol.replies.problems import ProblemRow
+from gary.protocol.replies.routing import Location
+
+
+class VersionReply(TypedDict):
+    """Peers get none of the optional fields. ``settled`` is the data format that all nodes use."""
+
+    version: str
+    protocol: int
+    node: str
+    name: str
+    cluster: str
+    settled: NotRequired[int]
+    engine_socket: NotRequired[str]
+    is_key_socket: NotRequired[bool]
+
+
+class MeasuredMemory(TypedDict):
+    total_bytes: int
+    free_bytes: int
+    guessed_bytes: int
+    free_swap_bytes: int
+
+
+@final
+class NodeRow(TypedDict):
+    """``conditions`` is None if the node is down or has not reported them."""
+
+    node: str
+    name: str
+    address: str
+    status: str
+    missed_by: list[str]
+    conditions: dict[str, bool] | None
+    problems: list[ProblemRow]
+    self: bool
+    accepting: bool
+    drained: bool
+    only_votes: bool
+    labels: dict[str, str]
+    runtimes: list[str]
+    cpus: float
+    memory_bytes: int
+    containers: int
+    containers_max: int
+    cpus_reserved: float
+    memory_reserved_bytes: int
+    measured_memory: MeasuredMemory | None
+    private_networks: bool
+    host_ports: list[str]
+    deployments: int
+    platform: str
+    emulates: list[str]
+    engine_runtimes: list[str]
+    engine_labels: dict[str, str]
+    gpus: bool
+    declines: list[str]
+    bind_dirs: list[str]
+    allowed_resources: list[str]
+
+
+@final
+class ExpelledNode(TypedDict):
+    node: str
+    name: str
+    status: Literal["expelled"]
+
+
+class UnseenNode(TypedDict):
+    node: str
+    name: str
+    address: str
+
+
+class NodesReply(TypedDict):
+    """``unseen`` has the IDs of the stored peers that gossip does not know, and ``unseen_nodes`` describes them."""
+
+    nodes: list[NodeRow | ExpelledNode]
+    unseen: NotRequired[list[str]]
+    unseen_nodes: NotRequired[list[UnseenNode]]
+
+
+class NodeVersion(TypedDict):
+    node: str
+    name: str
+    status: str
+    version: str
+    format: int
+    self: bool
+    is_upgraded: bool
+
+
+class UpgradeReply(TypedDict):
+    settled: int
+    format: int
+    has_ended: bool
+    nodes: list[NodeVersion]
+
+
+class JoinReply(TypedDict):
+    """``namesakes`` has the addresses of other live nodes with this node's ``name``."""
+
+    joined: bool
+    nodes: int
+    name: NotRequired[str]
+    namesakes: NotRequired[list[str]]
+    already: NotRequired[bool]
+
+
+@final
+class LeaveReply(TypedDict):
+    left: bool
+    message: str
+
+
+class StayingSlot(TypedDict):
+    application: str
+    slot: str
+
+
+class StayingReply(TypedDict):
+    staying: list[StayingSlot]
+
+
+@final
+class DrainItem(TypedDict):
+    message: str
+    moving: int
+
+
+@final
+class DrainReply(TypedDict):
+    """An undrain has none of the optional fields.
+
+    In ``withheld``, the agent locates the deployments whose slots it may not see. The client asks those for their
+    ``staying`` slots, and leaves the IDs of the ones that refuse.
+    """
+
+    node: str
+    name: str
+    drained: bool
+    warnings: NotRequired[list[str]]
+    staying: NotRequired[list[StayingSlot]]
+    withheld: NotRequired[list[Location | str]]
+
+
+class DrainNodeReply(TypedDict, total=False):
+    """A node that is not drained reports only that."""
+
+    drained: bool
+    moving: int
+    is_done: bool
+    is_stranded: bool
+    staying: list[StayingSlot]
+    withheld: list[str]
+    warnings: list[str]
+    obstacles: list[str]
+    detail: str

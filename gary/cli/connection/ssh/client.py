@@ -6,9 +6,9 @@ import contextlib
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from gary.cli.connection.client import Answer, Client, UnixConnection, decoded
+from gary.cli.connection.client import Client, UnixConnection, decoded
 from gary.cli.connection.ssh.addresses import SshAddress
 from gary.cli.connection.ssh.context_check import check_member
 from gary.cli.connection.ssh.diagnosis import no_forwarding_error, unforwarded_socket
@@ -17,6 +17,9 @@ from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.terminal import print_stderr
 from gary.protocol.operations import Operation, Trait
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import VersionReply
 
 TIMEOUT_S: Final = 3
 """How long a host's sshd, and then its agent, may take to answer before the next host is tried."""
@@ -120,12 +123,13 @@ class RemoteClient(Client):
             cleanup.pop_all()
 
 
-def _version_at(path: Path, timeout_s: float) -> Answer | None:
+def _version_at(path: Path, timeout_s: float) -> VersionReply | None:
     """Return the version of the agent at ``path``, if there is one. Raises ``TimeoutError`` if it stays silent."""
     with contextlib.closing(UnixConnection(path, timeout_s)) as connection:
         try:
             connection.request("GET", "/v1/version")
             with connection.getresponse() as response:
-                return decoded(response.read())
+                version: VersionReply = decoded(response.read())
+                return version
         except (ConnectionError, FileNotFoundError):
             return None

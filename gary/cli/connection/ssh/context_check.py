@@ -5,15 +5,20 @@ Such a host runs an empty cluster of its own, where a deploy would start a secon
 
 from __future__ import annotations
 
-from gary.cli.connection.client import Answer, Client
+from typing import TYPE_CHECKING
+
+from gary.cli.connection.client import Client
 from gary.cli.connection.contexts import load_contexts, save_contexts
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.terminal import print_stderr
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import NodesReply, VersionReply
 
-def check_member(context: str, host: str, version: Answer, agent: Client) -> None:
+
+def check_member(context: str, host: str, version: VersionReply, agent: Client) -> None:
     """Raise ``AgentUnreachable`` unless the agent on ``host``, which has answered ``version``, belongs to ``context``.
 
     A context that does not know its cluster learns it from an agent that has peers, which a new host lacks.
@@ -21,7 +26,7 @@ def check_member(context: str, host: str, version: Answer, agent: Client) -> Non
     contexts, cluster = load_contexts(), version.get("cluster")
     if (known := contexts.clusters.get(context)) is not None:
         is_member = cluster == known
-    elif not isinstance(cluster, str):
+    elif not cluster:
         return
     elif _has_peers(agent.call(ops.NODES)):
         try:
@@ -37,5 +42,5 @@ def check_member(context: str, host: str, version: Answer, agent: Client) -> Non
         raise AgentUnreachable(f"{host} is not in the cluster of the context {context}", hint)
 
 
-def _has_peers(nodes: Answer) -> bool:
+def _has_peers(nodes: NodesReply) -> bool:
     return len(nodes["nodes"]) > 1 or bool(nodes.get("unseen"))

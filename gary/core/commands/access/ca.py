@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary.core.access.trust.ledger_entries import root_name
 from gary.core.access.trust.state import RootSecret
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.io.certificate_requests import CertifyGuest
 from gary.model.errors import CommandError, ErrorCode
 from gossip.transport import GUEST
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import ExportCaReply, ImportCaReply
+
 _USE_EXPORT = "use a file from 'gary ca export'"
 
 
-async def export_key(here: CommandedNode, command: Command) -> Json:
+async def export_key(here: CommandedNode, command: Command) -> ExportCaReply:
     ledger, secret = here.standing.ledger, here.standing.current_ca_key
     if secret is None:
         names = listed([here.cluster.display_name(node) for node in here.cluster.ca_key_holders()])
@@ -23,7 +28,7 @@ async def export_key(here: CommandedNode, command: Command) -> Json:
     return {"cluster": ledger.cluster.hex(), "root": ledger.present.name, "key": secret.encode().hex()}
 
 
-async def import_key(here: CommandedNode, command: Command) -> Json:
+async def import_key(here: CommandedNode, command: Command) -> ImportCaReply:
     try:
         secret = RootSecret.decode(bytes.fromhex(command["key"]))
     except ValueError as error:

@@ -6,12 +6,13 @@ Also handles the handshake in which a node proves to an operator that it stores 
 from __future__ import annotations
 
 import math
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.credentials import BadCredential, Credential, read_credential, read_key
 from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission, Revocation, ban_id, grant_id
 from gary.core.access.trust.ledger_sync import require_room
 from gary.core.commands.access.trust import require_ca_key
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
@@ -19,6 +20,10 @@ from gary.core.deployments.documents.state import State
 from gary.core.tasks import Future, wait_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import Role
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import AdmitReply, GrantReply
+    from gary.protocol.replies.routing import HelloReply
 
 OPERATORS_MAX = 64
 GRANTS_MAX = 256
@@ -29,12 +34,13 @@ LIFETIME_S_MAX = 100 * 366 * 86_400
 _NONCE_SIZE_BYTES = 8
 
 
-async def grant(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def grant(here: CommandedNode, command: Command, deployment: Deployment) -> GrantReply:
     state = deployment.state
     assert state.effective is not None
     check_not_expelled(here)
     now, draft, is_granted = here.clock.now, deployment.document.draft(), not command.has_flag("revoke")
-    key, terms = _key(command["operator"]), Json()
+    key = _key(command["operator"])
+    answer: GrantReply = {"name": deployment.name, "operator": key.hex(), "granted": is_granted}
     # Each instance of a deployment that was created twice has its own entry for the key.
     instances = {instance for instance, known in state.grants if known == key} - state.removed
     if is_granted:
@@ -43,27 +49,26 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
         _check_grant_limits(deployment, key)
         for instance in sorted({*instances, state.effective.instance}):
             draft.grant(instance, key, credential.watchword, role, expires_s)
-        terms = {"role": str(role), "expires_at": expires_s or None}
+        answer |= {"role": str(role), "expires_at": expires_s or None}
     else:
         _check_can_revoke(command, deployment, key)
         for instance in sorted(instances):
             draft.revoke(instance, key, state.grants[instance, key].role)
     command.responder.has_acted, saved = True, Future[float]()
     change = deployment.write(draft, now, saved.set)
-    message = f"granted the key {key.hex()} the role {terms['role']}" if is_granted else f"revoked the key {key.hex()}"
+    message = f"granted the key {key.hex()} the role {role}" if is_granted else f"revoked the key {key.hex()}"
     here.events.tell("grant", message, deployment=deployment.name)
     if instances:  # Any member may be serving the key, so sync every second until all live ones have the change.
         replication = deployment.sync
         here.tasks.timeout(replication.durable(change, lambda: 1 + len(replication.live_peers())), SPREAD_S)
     deployment.evaluate(now)
     await saved
-    answer = {"name": deployment.name, "operator": key.hex(), "granted": is_granted, **terms}
     if (wider := here.key_access.grant(key)) is not None and not (is_granted and role >= wider.role):
         answer["warnings"] = [f"the key still has the role {wider.role} for the whole cluster"]
     return answer
 
 
-async def admit(here: CommandedNode, command: Command) -> Json:
+async def admit(here: CommandedNode, command: Command) -> AdmitReply:
     """Let a key manage the nodes, for ever. That gives it no access to applications."""
     require_ca_key(here)
     key, at_s = _key(command["key"]), int(here.clock.wall_s())
@@ -78,12 +83,12 @@ async def admit(here: CommandedNode, command: Command) -> Json:
     return {"admitted": key.hex()}
 
 
-async def grant_cluster(here: CommandedNode, command: Command) -> Json:
+async def grant_cluster(here: CommandedNode, command: Command) -> GrantReply:
     """Replace all of a key's grants for the cluster by one with a role, or with ``revoke`` by none."""
     require_ca_key(here)
     key, at_s = _key(command["operator"]), int(here.clock.wall_s())
     earlier = here.standing.ledger.operators.get(key, ())
-    answer: Json = {"operator": key.hex(), "granted": not command["revoke"]}
+    answer: GrantReply = {"operator": key.hex(), "granted": not command["revoke"]}
     statements: list[Revocation | ClusterGrant] = []
     if earlier:
         statements.append(Revocation(key, tuple(map(grant_id, earlier)), here.node, at_s))
@@ -103,7 +108,7 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
     return answer
 
 
-async def revoke_key(here: CommandedNode, command: Command) -> Json:
+async def revoke_key(here: CommandedNode, command: Command) -> GrantReply:
     """End all of a key's access for ever, also to deployments that this node does not know."""
     require_ca_key(here)
     key, ledger = _key(command["operator"]), here.standing.ledger
@@ -155,15 +160,15 @@ def _check_can_revoke(command: Command, deployment: Deployment, key: bytes) -> N
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
-async def hello(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def hello(here: CommandedNode, command: Command, deployment: Deployment) -> HelloReply:
     """Prove to an operator that this node stores the deployment, by replying with their verification secret.
 
     The operator sends further commands only after this handshake.
     """
     best = here.key_access.grant(command.operator, deployment.state)
     assert best is not None
-    answer, drill = {"name": deployment.name, "watchword": best.watchword}, deployment.state.drill
-    return answer if drill is None else {**answer, "drill_of": drill.original}
+    answer: HelloReply = {"name": deployment.name, "watchword": best.watchword}
+    return answer if (drill := deployment.state.drill) is None else {**answer, "drill_of": drill.original}
 
 
 def _check_grant_limits(deployment: Deployment, key: bytes) -> None:

@@ -5,8 +5,10 @@ What a spec proves is not enough. A rollback brings back an admin's proofs, and 
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary.core.commands.access.confinement import added_shared, describe_shared
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
@@ -16,6 +18,9 @@ from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import CheckGrantReply
 
 ASKED_MAX = 3
 ANSWER_WAIT_S = 3.0
@@ -39,8 +44,8 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 
 
-async def _ask(here: CommandedNode, name: str, key: bytes) -> Json:
-    """Return the reply of a node that stores the secret or network ``name``, or nothing if it does not exist."""
+async def _ask(here: CommandedNode, name: str, key: bytes) -> CheckGrantReply:
+    """Return the reply of a node that stores the secret or network ``name``. Nobody may use a missing one."""
     id = here.enrolment.id_of(name)
     holders = [here.node] if held(here, id) else list(here.cluster.responsible(id))
     cause = "no node that stores it is up"
@@ -52,10 +57,10 @@ async def _ask(here: CommandedNode, name: str, key: bytes) -> Json:
     if holders:
         message = f"cannot check the key's access to {describe_shared(name)}: {cause}"
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again when that node is up")
-    return {}
+    return {"may_use": False, "has_lost": False}
 
 
-async def answer(here: CommandedNode, command: Command) -> Json:
+async def answer(here: CommandedNode, command: Command) -> CheckGrantReply:
     if (deployment := held(here, command["id"])) is None:
         raise not_held()
     state, keys = deployment.state, here.key_access

@@ -5,11 +5,13 @@ Those that change the cluster must be signed, so they need a node with the CA ke
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary.core.access.trust import tokens
 from gary.core.access.trust.ca_rotation import OVERLAP_S_MIN
 from gary.core.access.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.core.commands.access.grant_json import grant_row
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
@@ -19,10 +21,23 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.access import (
+        ExpelReply,
+        Expulsion,
+        InvitationRow,
+        InvitationsReply,
+        InviteReply,
+        PlanExpulsionReply,
+        RevokeReply,
+        RotateReply,
+        TrustReply,
+    )
+
 EXPIRES_S_MAX = 365 * 24 * 3600
 
 
-async def trust(here: CommandedNode, command: Command) -> Json:
+async def trust(here: CommandedNode, command: Command) -> TrustReply:
     """Reply with public trust data: this node's certificate status, the root CAs, expelled nodes and operators."""
     standing = here.standing
     wall_s, ledger = here.clock.wall_s(), standing.ledger
@@ -39,7 +54,7 @@ async def trust(here: CommandedNode, command: Command) -> Json:
     }
 
 
-def _describe_expulsion(here: CommandedNode, node: NodeId) -> Json:
+def _describe_expulsion(here: CommandedNode, node: NodeId) -> Expulsion:
     ledger, names = here.standing.ledger, here.cluster.display_name
     statements = ledger.expulsions[node]
     return {
@@ -54,7 +69,7 @@ def _describe_expulsion(here: CommandedNode, node: NodeId) -> Json:
 # Invitations
 
 
-async def invite(here: CommandedNode, command: Command) -> Json:
+async def invite(here: CommandedNode, command: Command) -> InviteReply:
     require_ca_key(here)
     uses, lasts_s = command["uses"], command["expires_s"]
     for key, most in (("uses", USES_MAX), ("expires_s", EXPIRES_S_MAX)):
@@ -76,11 +91,11 @@ async def invite(here: CommandedNode, command: Command) -> Json:
     }
 
 
-async def invitations(here: CommandedNode, command: Command) -> Json:
+async def invitations(here: CommandedNode, command: Command) -> InvitationsReply:
     return {"invitations": [_describe(here, invitation) for invitation in here.invitations]}
 
 
-def _describe(here: CommandedNode, invitation: ClusterInvitation) -> Json:
+def _describe(here: CommandedNode, invitation: ClusterInvitation) -> InvitationRow:
     wall_s = here.standing.expiries.time_for(invitation.expires_s, here.clock.wall_s())
     state = "open" if invitation.is_open(wall_s) else "ended"
     return {
@@ -92,7 +107,7 @@ def _describe(here: CommandedNode, invitation: ClusterInvitation) -> Json:
     }
 
 
-async def revoke(here: CommandedNode, command: Command) -> Json:
+async def revoke(here: CommandedNode, command: Command) -> RevokeReply:
     wanted = command["invitation"]
     found = [candidate for candidate in here.invitations if candidate.id.startswith(wanted)]
     if len(found) != 1:
@@ -109,7 +124,7 @@ async def revoke(here: CommandedNode, command: Command) -> Json:
 # Expulsion
 
 
-async def expel(here: CommandedNode, command: Command) -> Json:
+async def expel(here: CommandedNode, command: Command) -> ExpelReply:
     node = _find_node(here, command["node"])
     if node == here.node:
         message = "a node cannot expel itself"
@@ -122,14 +137,14 @@ async def expel(here: CommandedNode, command: Command) -> Json:
     known = here.standing.ledger.expulsions.get(node)
     if known:
         return {"expelled": node, "name": known[0].name}
-    done: dict[str, object] = {"expelled": node, "name": here.cluster.display_name(node)}
+    done: ExpelReply = {"expelled": node, "name": here.cluster.display_name(node)}
     if warnings := expulsion_warnings(here, node, command.operator, "gary ps"):
         done["warnings"] = warnings
     await wait_for(here.trust.expel, node, command.operator)
     return done
 
 
-async def plan(here: CommandedNode, command: Command) -> Json:
+async def plan(here: CommandedNode, command: Command) -> PlanExpulsionReply:
     """Reply with the warnings of ``expel``."""
     node = _find_node(here, command["node"])
     name = here.cluster.display_name(node)
@@ -161,7 +176,7 @@ def _dead_nodes(here: CommandedNode) -> str:
 # Root CA rotation
 
 
-async def rotate(here: CommandedNode, command: Command) -> Json:
+async def rotate(here: CommandedNode, command: Command) -> RotateReply:
     require_ca_key(here)
     overlap_s, is_urgent = command["overlap_s"], command["urgent"]
     if not is_urgent and overlap_s < OVERLAP_S_MIN:
@@ -175,11 +190,11 @@ async def rotate(here: CommandedNode, command: Command) -> Json:
     with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
         await here.trust.ca_rotation.rotate(overlap_s, is_urgent=is_urgent)
     ledger, names = here.standing.ledger, [here.cluster.display_name(node) for node in away]
-    done = {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
+    done: RotateReply = {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
     if not is_urgent:
         return done
     operators = sorted(key.hex() for key in ledger.operators)
-    return {**done, "operators": operators, "outdated": []}  # The CLI of 0.17 needs the last field.
+    return {**done, "operators": operators, "outdated": []}
 
 
 def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:

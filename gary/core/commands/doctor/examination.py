@@ -7,9 +7,9 @@ from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network
 from math import isfinite
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import locate_others
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
@@ -61,6 +61,9 @@ from gary.protocol.operations import Operation
 from gary.spec import RuntimeName
 from gossip import Status
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import DoctorReply, HostNeed
+
 CLOCKS_MAX = 5
 CLOCK_WAIT_S = 3.0
 """The timeout for reading a peer's clock. Requests are retried after this time, so a later reply could belong to either
@@ -73,12 +76,13 @@ PATHS_MAX = 32
 """The maximum number of peers to probe through the tunnel."""
 FAILURES_MAX = 4
 FAILURE_LENGTH_MAX = 200
+Reply = TypeVar("Reply")
 
 
-async def doctor(here: CommandedNode, command: Command) -> Json:
+async def doctor(here: CommandedNode, command: Command) -> DoctorReply:
     examination = _Examination(here)
     findings = [finding.to_json() for finding in examine(await examination.collect())]
-    elsewhere = [place for place in locate_others(here) if place["holders"]]
+    elsewhere: list[Any] = [place for place in locate_others(here) if place["holders"]]
     return {"findings": findings, "elsewhere": elsewhere, "host_access": examination.host_access}
 
 
@@ -96,7 +100,7 @@ class _Examination:
         self._ranges: RangeFacts | None = None
         self._replication: list[ReplicationFacts] = []
         self._applications: list[Mapping[str, Any]] = []
-        self.host_access: list[Json] | None = None
+        self.host_access: list[HostNeed] | None = None
         """What this node's applications need, or None if the engine has not listed its volumes."""
 
     async def collect(self) -> HostFacts:
@@ -191,7 +195,8 @@ class _Examination:
     async def _compare_clock(self, node: NodeId) -> None:
         """Read a peer's clock, and then test the connection to its file transfer port, if that is a fixed one."""
         here, name, asked_at = self._node, self._node.cluster.display_name(node), self._node.clock.now
-        reply = await self._ask(node, ops.CLOCK, CLOCK_WAIT_S)
+        if (reply := await self._ask(node, ops.CLOCK, CLOCK_WAIT_S)) is None:
+            return
         at_s, port, member = reply.get("at"), reply.get("content_port"), here.swim.member(node)
         if isinstance(at_s, int | float) and isfinite(at_s):
             one_way_s = (here.clock.now - asked_at) / 2
@@ -203,16 +208,17 @@ class _Examination:
                 self._transfer_ports[node] = name, error.message
 
     async def _ask_to_dial(self, node: NodeId) -> None:
-        if isinstance(failures := (await self._ask(node, ops.DIAL_BACK, DIAL_WAIT_S)).get("failures"), list):
+        reply = await self._ask(node, ops.DIAL_BACK, DIAL_WAIT_S)
+        if reply is not None and isinstance(failures := reply.get("failures"), list):
             texts = tuple(str(failure)[:FAILURE_LENGTH_MAX] for failure in failures[:FAILURES_MAX])
             self._dials.append(DialFacts(self._node.cluster.display_name(node), texts))
 
-    async def _ask(self, node: NodeId, operation: Operation, wait_s: float) -> Json:
-        """Return the reply of a peer, or nothing. The checks report a fact that no peer has confirmed."""
+    async def _ask(self, node: NodeId, operation: Operation[Reply], wait_s: float) -> Reply | None:
+        """Return the reply of a peer, unchecked. The checks report a fact that no peer has confirmed."""
         try:
             return await self._node.tasks.call(node, operation, {}, wait_s)
         except CommandError:
-            return {}
+            return None
 
     def _host_problems(self) -> Iterator[Mapping[str, Any]]:
         here = self._node

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import FindingRow
 
 
 class Severity(StrEnum):
@@ -30,9 +34,15 @@ class Finding:
     remedy: str = ""
     is_notable: bool = False
 
-    def to_json(self) -> dict[str, object]:
-        fields = {key: value for key, value in asdict(self).items() if key != "is_notable" or value}
-        return {**fields, "verdict": self.verdict.value}
+    def to_json(self) -> FindingRow:
+        row: FindingRow = {
+            "check": self.check,
+            "verdict": self.verdict.value,
+            "what": self.what,
+            "why": self.why,
+            "remedy": self.remedy,
+        }
+        return {**row, "is_notable": True} if self.is_notable else row
 
 
 def worst(verdicts: Iterable[Severity]) -> Severity:
@@ -40,13 +50,10 @@ def worst(verdicts: Iterable[Severity]) -> Severity:
     return max(verdicts, key=list(Severity).index, default=Severity.OK)
 
 
-def finding_from(value: Mapping[str, object]) -> Finding:
+def finding_from(row: FindingRow) -> Finding:
     """Parse a finding that an agent of any version sent as JSON. An unknown severity becomes a warning."""
-    check, verdict, what, why, remedy = (
-        str(value.get(name, "")) for name in ("check", "verdict", "what", "why", "remedy")
-    )
-    severity = Severity(verdict) if verdict in set(Severity) else Severity.WARNING
-    return Finding(check, severity, what, why, remedy, value.get("is_notable") is True)
+    severity = Severity(row["verdict"]) if row["verdict"] in set(Severity) else Severity.WARNING
+    return Finding(row["check"], severity, row["what"], row["why"], row["remedy"], row.get("is_notable", False))
 
 
 def severity_of(amount: float, low: float, minimum: float) -> Severity:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import State
 from gary.core.host.host_policy import HostUse, host_use
 from gary.model.identity import DeploymentId
@@ -13,8 +13,11 @@ from gary.runtime.base import Volume, volume_names
 from gary.spec import RuntimeName
 from gary.spec.repositories import Backend, backend_of
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import HostNeed
 
-def needs_of(id: DeploymentId, state: State, volumes: Iterable[Volume]) -> Iterator[Json]:
+
+def needs_of(id: DeploymentId, state: State, volumes: Iterable[Volume]) -> Iterator[HostNeed]:
     """Yield the ``HostUse`` of each service that has any, on a host with ``volumes``, and that of the backups."""
     foreign = {each.name for each in volumes if each.labels is None or each.labels.deployment != id}
     for service in state.services.values():
@@ -29,7 +32,7 @@ def needs_of(id: DeploymentId, state: State, volumes: Iterable[Volume]) -> Itera
         yield _row(state, None, use, is_process=False)
 
 
-def _row(state: State, service: str | None, use: HostUse, *, is_process: bool) -> Json:
+def _row(state: State, service: str | None, use: HostUse, *, is_process: bool) -> HostNeed:
     return {
         "application": state.name,
         "service": service,

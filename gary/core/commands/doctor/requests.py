@@ -2,27 +2,32 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.io.io_requests import Dial
 from gary.model.errors import CommandError, ErrorCode
 from gossip import Status
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.diagnostics import ClockReply, DialBackReply
+
 DIALS_MAX = 4
 """The maximum number of connection tests that this node runs for peers at the same time."""
 
 
-async def clock(here: CommandedNode, command: Command) -> Json:
+async def clock(here: CommandedNode, command: Command) -> ClockReply:
     """Reply with this host's wall-clock time, and with its file transfer port if a fixed one is configured."""
-    port = here.settings.content_port
-    return {"at": here.clock.wall_s()} | ({"content_port": port} if port else {})
+    at_s, port = here.clock.wall_s(), here.settings.content_port
+    return {"at": at_s, "content_port": port} if port else {"at": at_s}
 
 
 class Dials:
     def __init__(self) -> None:
         self._running = 0
 
-    async def dial_back(self, here: CommandedNode, command: Command) -> Json:
+    async def dial_back(self, here: CommandedNode, command: Command) -> DialBackReply:
         """Test whether this node can connect to the requesting node, and reply with the errors.
 
         The address comes from cluster membership, so a peer cannot make this node connect to an arbitrary address.

@@ -9,6 +9,8 @@ ID, with which the client can ask the drained node in a signed command.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING, Any
+
 from gary.core.access.trust.keys import is_signed
 from gary.core.commands.access.trust import require_ca_key
 from gary.core.commands.command import Command, Json
@@ -18,7 +20,6 @@ from gary.core.commands.node_names import counted, find_node, listed
 from gary.core.commands.nodes.stuck_handovers import explain_stuck, memory_obstacles
 from gary.core.commands.preconditions import check_not_expelled, is_peer, may_view
 from gary.core.commands.replication.node_removal import groups_without
-from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
 from gary.core.nodes.drain_progress import LocalSlot, needs_another_node, staying_slots, unfinished_slots
@@ -27,27 +28,21 @@ from gary.core.tasks import TimedOut, wait_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
+from gary.protocol.reading import read_or_none
+from gary.protocol.replies.nodes import DrainNodeReply
 from gary.text.shell_commands import shell_command
 from gossip import Status
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import DrainItem, DrainReply, StayingReply, StayingSlot
 
 UNDRAIN_WAIT_S = 15.0
 REQUEST_WAIT_S = 3.0
 POLL_S = 0.25
 _PURPOSE = b"gary drain "
-_REPORT: Json = {
-    "drained": bool,
-    "moving": int,
-    "is_done": bool,
-    "is_stranded": bool,
-    "staying": [{"application": str, "slot": str}],
-    "withheld": [str],
-    "warnings": [str],
-    "obstacles": [str],
-    "detail": str,
-}
 
 
-async def drain(here: CommandedNode, command: Command) -> Json:
+async def drain(here: CommandedNode, command: Command[DrainItem]) -> DrainReply:
     """Drain or undrain a node, and wait until that has taken effect."""
     node, wait_s = _target(here, command), command["timeout_s"] if command.operation is ops.DRAIN else UNDRAIN_WAIT_S
     message = f"{here.cluster.display_name(node)} has not confirmed the {command.operation.name} in time"
@@ -56,7 +51,7 @@ async def drain(here: CommandedNode, command: Command) -> Json:
     return await here.tasks.timeout(work, wait_s + 2 * REQUEST_WAIT_S, TimedOut(message, hint))
 
 
-async def staying(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def staying(here: CommandedNode, command: Command, deployment: Deployment) -> StayingReply:
     """Reply with the deployment's stateful slots on this node."""
     return {"staying": [*map(_describe, staying_slots([deployment]))]}
 
@@ -75,23 +70,22 @@ def _target(here: CommandedNode, command: Command) -> NodeId:
     return node
 
 
-async def _watch(here: CommandedNode, command: Command, node: NodeId, until: float) -> Json:
+async def _watch(here: CommandedNode, command: Command[DrainItem], node: NodeId, until: float) -> DrainReply:
     name, is_drained = here.cluster.display_name(node), command.operation is ops.DRAIN
     report, shown = await _ask(here, command, node, {"drained": is_drained}), 0
     is_giving_up, told = False, set[str]()
     while report.get("drained") is is_drained:
         if not is_drained or report.get("is_done"):
-            return {"node": node, "name": name, "drained": is_drained} | (
-                _result(here, node, report) if is_drained else {}
-            )
+            reply: DrainReply = {"node": node, "name": name, "drained": is_drained}
+            return _with_staying(here, reply, report) if is_drained else reply
         moving = report.get("moving", 0)
         if is_giving_up and moving:
             raise _unfinished(name, report)
         if moving and moving != shown:
-            command.responder.item({"message": f"{counted(moving, 'replica')} to move or stop", "moving": moving})
+            command.send({"message": f"{counted(moving, 'replica')} to move or stop", "moving": moving})
         for obstacle in sorted(set(report.get("obstacles", ())) - told):
             told.add(obstacle)
-            command.responder.item({"message": obstacle, "moving": moving})
+            command.send({"message": obstacle, "moving": moving})
         shown, is_giving_up = moving, here.clock.now >= until or report.get("is_stranded", False)
         await here.tasks.sleep(POLL_S)
         report = await _ask(here, command, node, {"explain": is_giving_up})
@@ -99,14 +93,15 @@ async def _watch(here: CommandedNode, command: Command, node: NodeId, until: flo
     raise CommandError(ErrorCode.CONFLICT, message, "'gary nodes' shows which nodes are drained")
 
 
-async def _ask(here: CommandedNode, command: Command, node: NodeId, arguments: Json) -> Json:
+async def _ask(here: CommandedNode, command: Command, node: NodeId, arguments: Json) -> DrainNodeReply:
     """Repeat the request until the node responds."""
     while True:
         secret = None if node == here.node else here.standing.current_ca_key
         signature = b"" if secret is None else secret.key.sign(_signed_message(here, here.node, node))
         signed = {**arguments, "operator": command.operator, "signature": signature}
         try:
-            return validate_report(await here.tasks.call(node, ops.DRAIN_NODE, signed, REQUEST_WAIT_S), _REPORT)
+            reply = await here.tasks.call(node, ops.DRAIN_NODE, signed, REQUEST_WAIT_S)
+            return read_or_none(DrainNodeReply, reply) or {}
         except CommandError as error:
             if error.code not in (ErrorCode.TIMEOUT, ErrorCode.UNAVAILABLE):
                 message = f"cannot {command.operation.name} {here.cluster.display_name(node)}: {error.message}"
@@ -114,17 +109,20 @@ async def _ask(here: CommandedNode, command: Command, node: NodeId, arguments: J
         await here.tasks.sleep(POLL_S)
 
 
-def _result(here: CommandedNode, node: NodeId, report: Json) -> Json:
-    holders, warnings = command_recipients(here, [node]), report.get("warnings")
-    withheld = [{"deployment": id, "holders": holders} for id in report.get("withheld", ())]
-    return {**({"warnings": warnings} if warnings else {}), "staying": report.get("staying", []), "withheld": withheld}
+def _with_staying(here: CommandedNode, reply: DrainReply, report: DrainNodeReply) -> DrainReply:
+    holders: list[Any] = command_recipients(here, [reply["node"]])
+    if warnings := report.get("warnings"):
+        reply["warnings"] = warnings
+    reply["staying"] = report.get("staying", [])
+    reply["withheld"] = [{"deployment": id, "holders": holders} for id in report.get("withheld", ())]
+    return reply
 
 
-def _unfinished(name: str, report: Json) -> CommandError:
+def _unfinished(name: str, report: DrainNodeReply) -> CommandError:
     remaining = f"{counted(report.get('moving', 0), 'replica')} not moved yet{report.get('detail', '')}"
     undo = shell_command("gary undrain {}", name)
     hint = f"the node stays drained, and its replicas keep running until they can move; to undo that, run: {undo}"
-    staying = [f"{row.get('application')}/{row.get('slot')}" for row in report.get("staying", ())]
+    staying = [f"{row['application']}/{row['slot']}" for row in report.get("staying", ())]
     staying += [f"those of deployment {id[:8]}" for id in report.get("withheld", ())]
     if staying:
         remaining += f"; the stateful replicas have not moved either: {listed(staying)}"
@@ -142,7 +140,7 @@ class Draining:
         self._replication: tuple[list[Wait], float] | None = None
         """The waits for other members to store the finished drain, and when they time out."""
 
-    async def serve(self, here: CommandedNode, command: Command) -> Json:
+    async def serve(self, here: CommandedNode, command: Command) -> DrainNodeReply:
         """Report the progress of the drain. With ``drained``, first change this node's state."""
         asker, wanted, signature = command.asker or here.node, command["drained"], command.arguments.get("signature")
         root, message = here.standing.ledger.present.public, _signed_message(here, asker, here.node)
@@ -164,7 +162,7 @@ class Draining:
                 here.announce_offers()
         return await self._report(here, command) if here.advertising.is_drained else {"drained": False}
 
-    async def _report(self, here: CommandedNode, command: Command) -> Json:
+    async def _report(self, here: CommandedNode, command: Command) -> DrainNodeReply:
         operator, deployments = command.arguments.get("operator"), here.deployments.values()
 
         def may_see(deployment: Deployment) -> bool:
@@ -173,7 +171,7 @@ class Draining:
 
         unfinished, staying = unfinished_slots(deployments, here.node), staying_slots(deployments)
         is_offering = any(needs_another_node(local, here.node) for local in unfinished)
-        report: Json = {
+        report: DrainNodeReply = {
             "drained": True,
             "moving": len(unfinished),
             "is_done": self._is_done(here, has_unfinished=bool(unfinished)),
@@ -209,5 +207,5 @@ def _signed_message(here: CommandedNode, asker: NodeId, target: NodeId) -> bytes
     return _PURPOSE + here.standing.ledger.cluster + asker.encode() + target.encode()
 
 
-def _describe(local: LocalSlot) -> Json:
+def _describe(local: LocalSlot) -> StayingSlot:
     return {"application": local.application, "slot": local.slot}

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust import tokens
 from gary.core.access.trust.tokens import BadToken, Token
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted
 from gary.core.tasks import Future, TaskFailed, TimedOut, wait_for
@@ -14,11 +15,14 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.versions import UPGRADE_GUIDE, too_old
 from gossip import JoinFailed, JoinFailure, Status
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import JoinReply
+
 JOIN_WAIT_S = 15.0
 _REINVITE_HINT = "run 'gary invite' on a node of the cluster to create a new invitation"
 
 
-async def join(here: CommandedNode, command: Command) -> Json:
+async def join(here: CommandedNode, command: Command) -> JoinReply:
     """Join a cluster with an invitation token, or without one if this node already has a certificate for it."""
     if command["work_alone"]:
         return await _work_alone(here)
@@ -64,7 +68,7 @@ def _check_versions(here: CommandedNode) -> None:
         raise CommandError(ErrorCode.REFUSED, f"this node has joined the cluster, but gets no work: {cause}", hint)
 
 
-async def _work_alone(here: CommandedNode) -> Json:
+async def _work_alone(here: CommandedNode) -> JoinReply:
     if not here.is_on_hold:
         raise CommandError(ErrorCode.CONFLICT, "this node is not on hold", "'gary doctor' shows its problems")
     here.trust.hold.override()
@@ -114,15 +118,14 @@ def _is_already_member(here: CommandedNode, token: Token) -> bool:
     return is_present and token.issuer in here.cluster.alive and not here.is_expelled
 
 
-def _membership(here: CommandedNode) -> Json:
-    """Build the reply to a successful join. ``namesakes`` has the addresses of other live nodes with this name."""
+def _membership(here: CommandedNode) -> JoinReply:
     name = here.settings.name
     others = [
         member for member in here.swim.members() if member.node != here.node and member.node in here.cluster.alive
     ]
     namesakes = sorted(member.address for member in others if here.cluster.display_name(member.node) == name)
-    taken = {"name": name, "namesakes": namesakes} if namesakes else {}
-    return {"joined": True, "nodes": len(here.cluster.alive), **taken}
+    reply: JoinReply = {"joined": True, "nodes": len(here.cluster.alive)}
+    return {**reply, "name": name, "namesakes": namesakes} if namesakes else reply
 
 
 async def _enter(here: CommandedNode, token: Token, addresses: Sequence[str], ended: Future[JoinFailed | None]) -> None:

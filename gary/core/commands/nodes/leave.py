@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
 from gary.core.commands.nodes.stuck_handovers import explain_stuck
@@ -16,7 +16,6 @@ from gary.core.deployments.documents.state import Promise
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import refusal_to_take
 from gary.core.deployments.volumes.home_records import release
-from gary.core.messaging.rpc import Responder
 from gary.core.replication.failover.records import LiveStage
 from gary.core.replication.home.successors import best_holder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
@@ -27,13 +26,15 @@ from gary.model.promotion_hints import promotion_hint
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
     from gary.core.replication.home.handover import RequestedHandover
+    from gary.protocol.replies.common import Progress
+    from gary.protocol.replies.nodes import LeaveReply
 
 POLL_S = 0.25
 HOLDER_WAIT_S = 30.0
 """How long ``--abandon-data`` waits for a holder that has a copy and cannot run the services."""
 
 
-async def leave(here: CommandedNode, command: Command) -> Json:
+async def leave(here: CommandedNode, command: Command[Progress]) -> LeaveReply:
     if here.advertising.is_leaving:
         raise CommandError(
             ErrorCode.CONFLICT, "this node is already leaving the cluster", "wait for the current attempt to finish"
@@ -55,9 +56,9 @@ async def leave(here: CommandedNode, command: Command) -> Json:
         here.abandon()
     else:
         here.events.tell("leave", "moving this node's replicas to other nodes")
-        _announce_copies(here, command.responder)
-        _announce_kept_data(here, command.responder)
-        _remove_drills(here, command.responder)
+        _announce_copies(here, command)
+        _announce_kept_data(here, command)
+        _remove_drills(here, command)
     try:
         await _wait_until_empty(here, command, handovers)
     except (CommandError, Cancelled):
@@ -68,11 +69,11 @@ async def leave(here: CommandedNode, command: Command) -> Json:
 
 
 async def _wait_until_empty(
-    here: CommandedNode, command: Command, handovers: dict[Group, RequestedHandover | None]
+    here: CommandedNode, command: Command[Progress], handovers: dict[Group, RequestedHandover | None]
 ) -> None:
     until, shown = here.clock.now + command["timeout_s"], ""
     while True:
-        _abandon_failed_handovers(here, handovers, command.responder)
+        _abandon_failed_handovers(here, handovers, command)
         if not (remaining := _remaining_work(here)):
             return
         for group in (group for group in handovers if group.local.voter.is_home and not _successor(group)):
@@ -80,13 +81,13 @@ async def _wait_until_empty(
         if here.clock.now >= until:
             raise await _timeout_error(here, remaining)
         if remaining != shown:
-            command.responder.item({"message": (shown := remaining)})
+            command.send({"message": (shown := remaining)})
         await here.tasks.sleep(POLL_S)
 
 
-def _remove_drills(here: CommandedNode, responder: Responder) -> None:
+def _remove_drills(here: CommandedNode, command: Command[Progress]) -> None:
     for deployment in [each for each in here.deployments.values() if each.state.drill and each.state.instances]:
-        responder.item({"message": f"removing the drill {deployment.name}"})
+        command.send({"message": f"removing the drill {deployment.name}"})
         draft = deployment.document.draft()
         for instance in sorted(deployment.state.instances):
             draft.remove(instance)
@@ -94,7 +95,7 @@ def _remove_drills(here: CommandedNode, responder: Responder) -> None:
         here.evaluate(deployment.id)
 
 
-def _announce_kept_data(here: CommandedNode, responder: Responder) -> None:
+def _announce_kept_data(here: CommandedNode, command: Command[Progress]) -> None:
     """No move takes it along, and no deploy starts without it unless the user says so."""
     homes = (home for id in here.retained_data.deployments for home in here.retained_data.of(id) if not home.node)
     if names := sorted({name for home in homes for name in home.sources or ["anonymous volumes"] * home.is_adopted}):
@@ -102,20 +103,18 @@ def _announce_kept_data(here: CommandedNode, responder: Responder) -> None:
             f"warning: the data of removed applications stays on this host ({listed(names)}); a later deploy waits for "
             "it until you run 'gary release'"
         )
-        responder.item({"message": message})
+        command.send({"message": message})
 
 
-def _announce_copies(here: CommandedNode, responder: Responder) -> None:
+def _announce_copies(here: CommandedNode, command: Command[Progress]) -> None:
     for copied in here.replicator.all_groups():
         if here.node in copied.local.record.holders and not copied.local.record.is_ended:
             name = _name(copied)
-            responder.item(
-                {"message": f"the copy of {name} on this node will be replaced, if another node can keep it"}
-            )
+            command.send({"message": f"the copy of {name} on this node will be replaced, if another node can keep it"})
 
     for group in groups_without(here, here.node):
         if group.warning and not (group.is_home and group.outage):
-            responder.item({"message": f"warning: {group.warning}"})
+            command.send({"message": f"warning: {group.warning}"})
 
 
 def _set_leaving(here: CommandedNode, *, is_leaving: bool) -> None:
@@ -123,7 +122,7 @@ def _set_leaving(here: CommandedNode, *, is_leaving: bool) -> None:
     here.announce_offers()
 
 
-def _release_data(here: CommandedNode, command: Command) -> dict[Group, RequestedHandover | None]:
+def _release_data(here: CommandedNode, command: Command[Progress]) -> dict[Group, RequestedHandover | None]:
     """Release the replicas whose data is on this node, so that they can start elsewhere.
 
     A replicated group is handed over to a holder; its move is None if it cannot begin. Raises ``CommandError`` if
@@ -160,7 +159,7 @@ def _abandon(here: CommandedNode, deployment: Deployment, slots: Iterable[Slot],
 
 
 def _abandon_failed_handovers(
-    here: CommandedNode, handovers: dict[Group, RequestedHandover | None], responder: Responder
+    here: CommandedNode, handovers: dict[Group, RequestedHandover | None], command: Command[Progress]
 ) -> None:
     """Let the groups that cannot send their last writes continue from a holder's copy."""
     for group, handover in list(handovers.items()):
@@ -178,7 +177,7 @@ def _abandon_failed_handovers(
             del handovers[group]
             if handover is not None:
                 handover.cancel(error)
-            responder.item({"message": f"{_name(group)} continues from the last copy on {local.name(holder)}: {error}"})
+            command.send({"message": f"{_name(group)} continues from the last copy on {local.name(holder)}: {error}"})
             slots = set(slots_with_data_on(local.deployment, here.node)).intersection(local.slots)
             _abandon(here, local.deployment, slots, holder)
 

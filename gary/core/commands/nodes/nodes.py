@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows
+from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import PROTOCOL, Amounts
 from gary.model import formats
@@ -14,39 +15,51 @@ from gary.model.host_faults import Condition
 from gary.model.problem_codes import ProblemCode
 from gossip import Member
 
-
-async def version(here: CommandedNode, command: Command) -> Json:
-    settings = here.settings
-    node = {"node": here.node, "name": settings.name, "cluster": here.swim.cluster.hex()}
-    own: Json = {} if command.asker else {"settled": formats.FLOOR}
-    if not command.asker and (engine := here.engines.main_engine()) and engine.socket:
-        own["engine_socket"] = engine.socket
-    return {"version": settings.version, "protocol": PROTOCOL, **node, **own}
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import ExpelledNode, MeasuredMemory, NodeRow, NodesReply, UnseenNode, VersionReply
+    from gary.protocol.replies.problems import ProblemRow
 
 
-async def key_socket_version(here: CommandedNode, command: Command) -> Json:
+async def version(here: CommandedNode, command: Command) -> VersionReply:
+    reply: VersionReply = {
+        "version": here.settings.version,
+        "protocol": PROTOCOL,
+        "node": here.node,
+        "name": here.settings.name,
+        "cluster": here.swim.cluster.hex(),
+    }
+    if not command.asker:
+        reply["settled"] = formats.FLOOR
+        if (engine := here.engines.main_engine()) and engine.socket:
+            reply["engine_socket"] = engine.socket
+    return reply
+
+
+async def key_socket_version(here: CommandedNode, command: Command) -> VersionReply:
     return {**await version(here, command), "is_key_socket": True}
 
 
-async def nodes(here: CommandedNode, command: Command) -> Json:
+async def nodes(here: CommandedNode, command: Command) -> NodesReply:
     names = here.cluster.display_name
     members = sorted(here.swim.members(), key=lambda member: (names(member.node), member.node))
-    expelled = [
+    expelled: list[ExpelledNode] = [
         {"node": node, "name": statements[0].name, "status": "expelled"}
         for node, statements in here.standing.ledger.expulsions.items()
     ]
-    problems: dict[str, list[Json]] = {}
-    for row in host_problem_rows(here):
+    problems: dict[str, list[ProblemRow]] = {}
+    rows: list[Any] = host_problem_rows(here)
+    for row in rows:
         problems.setdefault(row["node"], []).append(row)
     described = (_describe(here, member, problems.get(member.node, [])) for member in members)
     # Gossip has forgotten these peers, or has heard nothing of them since the agent started.
     addresses = here.losses.addresses()
     unseen = sorted(node for node in addresses if not here.cluster.knows(node) and node not in here.cluster.left)
-    stored = [{"node": node, "name": names(node), "address": addresses[node]} for node in unseen]
-    return {"nodes": [*described, *expelled], **({"unseen": unseen, "unseen_nodes": stored} if unseen else {})}
+    stored: list[UnseenNode] = [{"node": node, "name": names(node), "address": addresses[node]} for node in unseen]
+    reply: NodesReply = {"nodes": [*described, *expelled]}
+    return {**reply, "unseen": unseen, "unseen_nodes": stored} if unseen else reply
 
 
-def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:
+def _conditions(here: CommandedNode, member: Member, problems: list[ProblemRow]) -> dict[str, bool] | None:
     """Return whether each condition is met, or None if the node is down or has not reported them."""
     cluster = here.cluster
     if member.node not in cluster.alive or cluster.profile(member.node) is None:
@@ -56,9 +69,10 @@ def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Js
     return {condition.value: condition not in failed for condition in Condition}
 
 
-def _describe(here: CommandedNode, member: Member, problems: list[Json]) -> Json:
+def _describe(here: CommandedNode, member: Member, problems: list[ProblemRow]) -> NodeRow:
     profile = here.cluster.profile(member.node)
     room = None if profile is None else profile.room
+    known = room or AvailableResources(member.node)
     used = Amounts() if profile is None else profile.used()
     advertisement = here.swim.advertisement(member.node)
     evidence = here.swim.evidence(member.node)
@@ -83,22 +97,25 @@ def _describe(here: CommandedNode, member: Member, problems: list[Json]) -> Json
         "containers_max": 0 if profile is None else profile.containers_max,
         "cpus_reserved": used.cpus,
         "memory_reserved_bytes": used.memory_bytes,
-        "measured_memory": asdict(room.memory) if room and room.memory else None,
+        "measured_memory": _measured(room.memory) if room and room.memory else None,
         "private_networks": profile is not None and profile.tunnel_port > 0,
         "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
         "deployments": 0 if advertisement is None else len(advertisement.names),
-        **_capabilities(room or AvailableResources(member.node)),
+        "platform": known.abilities.platform,
+        "emulates": list(known.abilities.emulates),
+        "engine_runtimes": list(known.abilities.runtimes),
+        "engine_labels": dict(known.abilities.labels),
+        "gpus": known.abilities.has_gpus,
+        "declines": list(known.policy.declines),
+        "bind_dirs": list(known.policy.bind_dirs),
+        "allowed_resources": list(known.policy.allowed_resources),
     }
 
 
-def _capabilities(room: AvailableResources) -> Json:
+def _measured(memory: MemoryRoom) -> MeasuredMemory:
     return {
-        "platform": room.abilities.platform,
-        "emulates": list(room.abilities.emulates),
-        "engine_runtimes": list(room.abilities.runtimes),
-        "engine_labels": dict(room.abilities.labels),
-        "gpus": room.abilities.has_gpus,
-        "declines": list(room.policy.declines),
-        "bind_dirs": list(room.policy.bind_dirs),
-        "allowed_resources": list(room.policy.allowed_resources),
+        "total_bytes": memory.total_bytes,
+        "free_bytes": memory.free_bytes,
+        "guessed_bytes": memory.guessed_bytes,
+        "free_swap_bytes": memory.free_swap_bytes,
     }

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
@@ -13,14 +15,17 @@ from gary.model.identity import NodeId
 from gary.model.versions import version_numbers
 from gossip import Member, Status, Swim
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import NodeVersion, UpgradeReply
+
 OLDER_LISTED_MAX = 8
 
 
-async def upgrade(here: CommandedNode, command: Command) -> Json:
+async def upgrade(here: CommandedNode, command: Command) -> UpgradeReply:
     return _progress(here)
 
 
-async def finish(here: CommandedNode, command: Command) -> Json:
+async def finish(here: CommandedNode, command: Command) -> UpgradeReply:
     """Confirm that no node runs an older version. Nothing else is left to do, because no format is above the floor."""
     check_not_expelled(here)
     progress = _progress(here)
@@ -32,7 +37,7 @@ async def finish(here: CommandedNode, command: Command) -> Json:
     return progress
 
 
-def _progress(here: CommandedNode) -> Json:
+def _progress(here: CommandedNode) -> UpgradeReply:
     reads = formats_by_node(here.swim, here.cluster)
     latest = max(reads.values())
     nodes = [_describe(here, member, reads[member.node]) for member in here.swim.members() if member.node in reads]
@@ -49,7 +54,7 @@ def _progress(here: CommandedNode) -> Json:
     }
 
 
-def _describe(here: CommandedNode, member: Member, format: int) -> Json:
+def _describe(here: CommandedNode, member: Member, format: int) -> NodeVersion:
     cluster = here.cluster
     profile = cluster.profile(member.node)
     return {
@@ -59,6 +64,7 @@ def _describe(here: CommandedNode, member: Member, format: int) -> Json:
         "version": "" if profile is None else profile.version,
         "format": format,
         "self": member.node == here.node,
+        "is_upgraded": False,
     }
 
 
@@ -68,7 +74,7 @@ def formats_by_node(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
     return {node: cluster.reads(node) for node in there if node not in cluster.expelled}
 
 
-def _describe_version(node: Json) -> str:
+def _describe_version(node: NodeVersion) -> str:
     version = node["version"] or "(unknown version)"
     return f"{node['name']} runs Gary {version}" + (
         "" if node["status"] == Status.ALIVE else f" and is {node['status']}"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from itertools import count
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.ledger_entries import Receiver, Revocation
 from gary.core.commands.access.trust import require_ca_key
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.notifications.io_requests import CheckUrl, Message, SendMessage
@@ -15,12 +16,23 @@ from gary.core.tasks import TaskFailed, wait_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import RECEIVER_NAME
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.notifications import (
+        AddReceiverReply,
+        DeliveryRow,
+        ReceiverRow,
+        ReceiversReply,
+        RemoveReceiverReply,
+        ShareNoticesReply,
+        TestReceiversReply,
+    )
+
 RECEIVERS_MAX = 8
 _NONCE_SIZE_BYTES = 8
 _LIST = "'gary notify list' shows the receivers"
 
 
-async def add(here: CommandedNode, command: Command) -> Json:
+async def add(here: CommandedNode, command: Command) -> AddReceiverReply:
     """Add a receiver. A URL that is already there changes nothing."""
     url, name, is_heartbeat = command["url"], command["name"], command["heartbeat"]
     if name is not None and not re.fullmatch(RECEIVER_NAME, name):
@@ -48,25 +60,25 @@ async def add(here: CommandedNode, command: Command) -> Json:
     return {**_row(here, receiver), "added": True, "warnings": []}
 
 
-async def receivers(here: CommandedNode, command: Command) -> Json:
+async def receivers(here: CommandedNode, command: Command) -> ReceiversReply:
     return {"receivers": [_row(here, each) for each in _named(here, None).values()]}
 
 
-async def remove(here: CommandedNode, command: Command) -> Json:
+async def remove(here: CommandedNode, command: Command) -> RemoveReceiverReply:
     _check_may_sign(here)
     ids, command.responder.has_acted = tuple(map(bytes.fromhex, _named(here, command["name"]))), True
     await wait_for(here.trust.ledger_sync.state, Revocation(b"", ids, here.node, int(here.clock.wall_s())))
     return {"removed": command["name"]}
 
 
-async def test(here: CommandedNode, command: Command) -> Json:
+async def test(here: CommandedNode, command: Command) -> TestReceiversReply:
     """Send a message, or a heartbeat, from this node to each receiver at once."""
     host = here.cluster.display_name(here.node)
     message = Message(
         "Test message", f"Notifications work. Nothing is wrong.\n\nSent by Gary on {host}", is_alarm=False
     )
 
-    async def send(receiver: Receiver) -> Json:
+    async def send(receiver: Receiver) -> DeliveryRow:
         try:
             await here.tasks.io(SendMessage(receiver.url, None if receiver.is_heartbeat else message))
         except TaskFailed as error:
@@ -79,7 +91,7 @@ async def test(here: CommandedNode, command: Command) -> Json:
     return {"node_name": host, "results": list(results.values())}
 
 
-async def merge_notices(here: CommandedNode, command: Command) -> Json:
+async def merge_notices(here: CommandedNode, command: Command) -> ShareNoticesReply:
     if here.notifications is not None and isinstance(id := command.arguments.get("sending"), str):
         here.notifications.note_sending(id)
     try:
@@ -108,8 +120,7 @@ def _scheme(url: str) -> str:
     return url.partition("://")[0].lower()
 
 
-def _row(here: CommandedNode, receiver: Receiver) -> Json:
-    """``failure`` is that of this node's last attempt."""
+def _row(here: CommandedNode, receiver: Receiver) -> ReceiverRow:
     deliveries = () if here.notifications is None else here.notifications.deliveries.values()
     return {
         "name": receiver.name,

@@ -201,7 +201,7 @@ def test_every_warning_and_problem_has_a_remedy(facts: HostFacts) -> None:
 
 
 def test_a_finding_from_another_version_is_shown_as_far_as_it_is_understood() -> None:
-    received = {"check": "moon", "verdict": "eclipsed", "what": "it is dark", "more": 1}
+    received = {"check": "moon", "verdict": "eclipsed", "what": "it is dark", "why": "", "remedy": "", "more": 1}
     assert finding_from(received) == Finding("moon", WARNING, "it is dark")
 
 
@@ -316,7 +316,7 @@ def test_findings_are_printed_with_their_remedy_and_only_a_problem_fails_the_com
     tmp_path: Path, verdict: Severity, sign: str, code: int
 ) -> None:
     finding = Finding("moon", verdict, "it is dark", "nobody sees", "light it")
-    response = {"findings": [finding.to_json()]}
+    response = {"findings": [finding.to_json()], "elsewhere": [], "host_access": None}
     with AgentDouble(tmp_path / "s", PreparedCommands({"doctor": response})) as agent:
         shown, verbose, as_json = (_gary(agent.socket_path, *flags) for flags in ([], ["--verbose"], ["--json"]))
     assert (shown.exit_code, as_json.exit_code) == (code, code)
