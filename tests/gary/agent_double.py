@@ -18,8 +18,8 @@ from gary.model.errors import CommandError, ErrorCode
 CLUSTER = b"c" * 16
 FIRST_QUESTIONS: dict[str, Any] = {
     "version": {"cluster": CLUSTER.hex()},
-    "holders": {"here": True, "holders": []},
-    "resolve": [{"services": {}}],
+    "holders": {"deployment": "0", "here": True, "holders": []},
+    "resolve": [{"node": "a", "services": {}, "notes": []}],
     "placement": CommandError(ErrorCode.UNAVAILABLE, "no member has answered"),
 }
 """Default responses to the requests that the CLI sends around a command about a deployment."""

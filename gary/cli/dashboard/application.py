@@ -237,7 +237,9 @@ def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
     def read(agent: Client) -> list[Answer]:
         arguments = {"app": app, "service": service or None, "index": index or None, "tail": LOG_LINES_MAX // 4}
         try:
-            items = [item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item]
+            items: list[Answer] = [
+                item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item
+            ]
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
                 raise

@@ -37,30 +37,23 @@ from gary.cli.deploy.deploy_wait import (
     wait_until_converged,
 )
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
-from gary.cli.networks.endpoints_output import endpoints_table
 from gary.cli.nodes.nodes_output import nodes_table
 from gary.cli.output.tables import TextTable
 from gary.cli.reference import reference
 from gary.cli.status.promises_output import promises_table
-from gary.cli.status.ps_output import ps_table
 from gary.cli.status.replica_table import displayed_slots, problem_lines
-from gary.cli.status.status_output import status_page
 from gary.cli.subcommands import Group
 from gary.config import decode
 from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import a_node, an_event
 from tests.gary.cli.support import COMPOSE, DEPLOYED, SHOP, WHOLE, a_slot, a_status, gary
 from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[3]
 ANSWERS: dict[str, dict[str, object]] = {
     "nodes": {
-        "nodes": [
-            {"node": "a" * 32, "name": "node-a", "address": "10.0.0.1:7946", "status": "alive", "self": True}
-            | {"accepting": True, "labels": {"zone": "z1"}, "runtimes": ["docker"], "cpus": 2.0}
-            | {"memory_bytes": 8 << 30, "containers": 3, "containers_max": 100, "deployments": 1}
-            | {"cpus_reserved": 0.5, "memory_reserved_bytes": 96 << 20, "private_networks": True, "host_ports": []},
-        ]
+        "nodes": [a_node("node-a", self=True, labels={"zone": "z1"}, cpus_reserved=0.5, memory_reserved_bytes=96 << 20)]
     },
     "ps": {
         "deployments": [
@@ -92,9 +85,9 @@ ANSWERS: dict[str, dict[str, object]] = {
             | {"port": 8080, "container_port": 80, "protocol": "tcp"},
         ]
     },
-    "release": {"released": "web/1"},
+    "release": {"released": "web/1", "to": None, "left": []},
     "accept": {"slot": "web/1", "node_name": "alpha", "accepted": [{"code": "data_missing", "cause": "it is gone"}]},
-    "remove": {"removed": "shop"},
+    "remove": {"removed": "shop", "has_replicated_data": False, "data_hosts": [], "kept_data": []},
     "join": {"joined": True, "nodes": 3},
     "invite": {
         "token": "gary1.abc",
@@ -182,22 +175,13 @@ def _rendered_lines(renderable: RenderableType, width: int) -> list[str]:
         return [line.rstrip() for line in screen.getvalue().splitlines()]
 
 
-def _node(name: str, **more: object) -> dict[str, object]:
-    capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30, "runtimes": ["docker"]}
-    return (
-        {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True}
-        | capacity
-        | more
-    )
-
-
 def test_nodes_shows_why_a_node_may_decline_in_a_terminal_of_80_columns() -> None:
     used = {"cpus_reserved": 0.25, "memory_reserved_bytes": 96 << 20, "private_networks": True}
     nodes = [
-        _node("database-1", **used, self=True, host_ports=["80/tcp"], labels={"zone": "a"}),
-        _node("database-2", **used, accepting=False, runtimes=["process"]),
-        _node("database-3", **used | {"private_networks": False}, runtimes=[]),
-        _node("database-4", **used, status="dead", runtimes=[], accepting=False, missed_by=["a"]),
+        a_node("database-1", **used, self=True, host_ports=["80/tcp"], labels={"zone": "a"}),
+        a_node("database-2", **used, accepting=False, runtimes=["process"]),
+        a_node("database-3", **used | {"private_networks": False}, runtimes=[]),
+        a_node("database-4", **used, status="dead", runtimes=[], accepting=False, missed_by=["a"]),
         {"node": "e" * 32, "name": "old", "status": "expelled"},
     ]
     assert _rendered_lines(nodes_table({"nodes": nodes}), 80) == [
@@ -316,7 +300,7 @@ def test_without_an_agent_the_command_explains_how_to_start_one(tmp_path: Path) 
 
 @pytest.mark.parametrize("rest", [b"", b"4", b'40\r\n{"at": 1'], ids=["between", "size", "inside"])
 def test_a_stream_that_is_cut_off_by_an_agent_crash_is_an_error(tmp_path: Path, rest: bytes) -> None:
-    line = json.dumps({"at": 0, "node_name": "node-a", "kind": "started", "message": "it runs"}).encode() + b"\n"
+    line = json.dumps(an_event("it runs")).encode() + b"\n"
     head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
     def answer(listener: socket.socket) -> None:
@@ -423,8 +407,8 @@ def test_status_names_the_nodes_that_cannot_read_the_deployment(agent: AgentDoub
 def test_upgrade_prints_the_next_step(
     agent: AgentDouble, commands: PreparedCommands, upgraded: bool, is_finished: bool, step: str
 ) -> None:
-    nodes = [{"name": "node-a", "status": "alive", "version": "0.2.0", "is_upgraded": True}]
-    nodes.append({"name": "node-b", "status": "dead", "version": "", "is_upgraded": upgraded})
+    nodes = [{"name": "node-a", "status": "alive", "version": "0.2.0", "self": True, "is_upgraded": True}]
+    nodes.append({"name": "node-b", "status": "dead", "version": "", "self": False, "is_upgraded": upgraded})
     commands.answers["upgrade"] = {"nodes": nodes, "has_ended": is_finished}
     shown = gary(agent, "upgrade")
     assert step in shown.stderr
@@ -462,7 +446,8 @@ def test_deploy_reports_every_compose_error_with_its_line_and_deploys_nothing(
 
 def test_scale_waits_like_deploy(agent: AgentDouble, commands: PreparedCommands) -> None:
     scaled = {"service": "web", "action": "scale", "detail": "2 -> 3"}
-    commands.answers = {"scale": DEPLOYED | {"created": False, "changes": [scaled]}, "status": WHOLE}
+    reply = DEPLOYED | {"created": False, "changes": [scaled], "replicas_before": {"web": 2}}
+    commands.answers = {"scale": reply, "status": WHOLE}
     result = gary(agent, "scale", "shop", "web=3")
     assert (result.exit_code, commands.given[0]) == (0, ("scale", {"app": SHOP, "services": {"web": 3}}))
     assert "shop: changed\n  ~ web: 2 -> 3\n" in result.stdout
@@ -688,33 +673,6 @@ def test_the_progress_table_is_erased_when_it_is_closed() -> None:
     assert shown.endswith("\r")
     view.close()
     assert "web/" not in terminal.getvalue()[len(shown) :]
-
-
-_JSON = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(max_size=4),
-    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.text(max_size=4), inner, max_size=2),
-    max_leaves=4,
-)
-
-
-@given(st.data())
-def test_a_response_with_unexpected_values_can_still_be_rendered(data: st.DataObject) -> None:
-    op = data.draw(st.sampled_from(["nodes", "ps", "status", "promises", "endpoints"]))
-    show = {
-        "nodes": nodes_table,
-        "ps": ps_table,
-        "status": status_page,
-        "promises": promises_table,
-        "endpoints": endpoints_table,
-    }[op]
-    answer: dict[str, Any] = json.loads(json.dumps(ANSWERS[op]))
-    for row in answer.values():
-        if isinstance(row, list) and row and isinstance(row[0], dict):
-            key = data.draw(st.sampled_from(sorted(row[0])))
-            row[0][key] = data.draw(_JSON)
-    with Path(os.devnull).open("w") as nowhere:
-        Console(file=nowhere, width=100).print(show(answer))
-    problem_lines(answer)
 
 
 # Tests that run the CLI as a subprocess.

@@ -17,6 +17,7 @@ from gary.config import nearest_socket
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import SHOP, WHOLE, gary
 
 ONE = {"deployments": [{"name": "shop"}, {"name": "proxy", "network": {"internal": False}}]}
@@ -91,7 +92,7 @@ def test_a_token_in_the_wrong_place_is_not_echoed(agent: AgentDouble, commands: 
 
 def test_join_and_nodes_warn_about_duplicate_node_names(agent: AgentDouble, commands: PreparedCommands) -> None:
     joined = {"nodes": 2, "already": True, "name": "debian", "namesakes": ["10.0.0.1:7946"]}
-    commands.answers = {"join": joined, "nodes": {"nodes": [{"name": "debian", "status": "alive"}] * 2}}
+    commands.answers = {"join": joined, "nodes": {"nodes": [a_node("debian")] * 2}}
     result = gary(agent, "join", "--token", TOKEN)
     assert "already in the cluster" in result.stdout
     assert "10.0.0.1:7946 are both named 'debian'" in result.stderr
@@ -112,7 +113,10 @@ def test_join_and_nodes_warn_about_duplicate_node_names(agent: AgentDouble, comm
 def test_irreversible_commands_ask_for_confirmation_at_a_terminal(
     agent: AgentDouble, commands: PreparedCommands, typed: str, reply: str, code: int
 ) -> None:
-    commands.answers = {"plan_expulsion": {"warnings": ["shop/db/1 cannot run"]}}
+    commands.answers = {
+        "plan_expulsion": {"warnings": ["shop/db/1 cannot run"]},
+        "expel": {"expelled": "b" * 32, "name": "b"},
+    }
     keyboard, line = pty.openpty()
     try:
         os.write(keyboard, f"{reply}\n".encode())
@@ -127,7 +131,7 @@ def test_irreversible_commands_ask_for_confirmation_at_a_terminal(
 
 
 def test_a_dry_run_of_expel_only_warns(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"plan_expulsion": {"name": "b", "warnings": ["shop/db/1 cannot run"]}}
+    commands.answers = {"plan_expulsion": {"node": "b" * 32, "name": "b", "warnings": ["shop/db/1 cannot run"]}}
     assert "without b: shop/db/1 cannot run" in gary(agent, "expel", "b", "--dry-run").stderr
     assert commands.given == [("plan_expulsion", {"node": "b"})]
 

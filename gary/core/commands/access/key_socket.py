@@ -26,7 +26,7 @@ async def ps(here: CommandedNode, command: Command) -> Json:
 async def holders(here: CommandedNode, command: Command) -> Json:
     if (id := here.enrolment.id_of(command["app"])) in here.deployments:
         return {"here": False, **_locate(here, id)}
-    return await other_holders(here, command)
+    return {**await other_holders(here, command)}
 
 
 def redirection(here: CommandedNode, command: Command, app: str | None) -> CommandError:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from typing import Any
+
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.storage.stored_records import decode_known_hosts
@@ -16,7 +19,7 @@ def lost_rows(here: CommandedNode) -> list[Json]:
     ]
 
 
-def unanswered(here: CommandedNode, places: list[Json]) -> Json:
+def unanswered(here: CommandedNode, places: Sequence[Mapping[str, Any]]) -> Json:
     """Return the fields of ``ps`` for the deployments without a reachable node. ``places`` are from ``locate``."""
     lost = lost_rows(here)
     silent = [place for place in places if not place["holders"] and not place["removed"]]

@@ -9,11 +9,12 @@ from gary.model import frozen_text
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.reasons import describe, exited
 from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import an_event
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 
 STORED = exited(3)
 FAILING = a_slot("web/1", "failing", reason=STORED)
-FAILURE = {"slot": "web/1", "node_name": "node-a", "reason": STORED}
+FAILURE = {"slot": "web/1", "node_name": "node-a", "at": 0.0, "reason": STORED, "check_output": ""}
 
 
 @pytest.mark.parametrize(
@@ -24,7 +25,7 @@ FAILURE = {"slot": "web/1", "node_name": "node-a", "reason": STORED}
         ("status", WHOLE | {"updates": [{"service": "web", "state": "paused", "reason": f"web/1: {STORED}"}]}),
         ("status", WHOLE | {"failures": [FAILURE | {"check_output": "refused"}]}),
         ("promises", {"promises": [FAILING]}),
-        ("events", [{"kind": "failed", "message": f"web/1: {STORED}"}]),
+        ("events", [an_event(f"web/1: {STORED}")]),
         ("status", CommandError(ErrorCode.CONFLICT, f"web/1: {STORED}")),
     ],
 )
@@ -42,9 +43,9 @@ def test_a_failed_deploy_rewords_reasons_but_not_the_logs_of_containers(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     commands.answers = {
-        "scale": DEPLOYED,
+        "scale": DEPLOYED | {"replicas_before": {}},
         "status": a_status("degraded", FAILING, failures=[FAILURE], missing=[{"slot": "web/1", "detail": STORED}]),
-        "logs": [FAILURE | {"lines": [{"line": STORED}]}],
+        "logs": [FAILURE | {"lines": [{"stream": "stdout", "line": STORED}]}],
     }
     lines = gary(agent, "scale", "shop", "web=1", "--timeout", "0").stderr.splitlines()
     assert f"  web/1 failing on node-a: {describe(STORED)}" in lines
