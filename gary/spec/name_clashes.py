@@ -11,7 +11,7 @@ from gary.spec.model import Network, Service, Spec
 
 
 @dataclass(frozen=True, slots=True)
-class _AttachedService:
+class AttachedService:
     """A service attached to a shared network. ``names`` holds its service name and its aliases in that network."""
 
     application: str
@@ -28,17 +28,14 @@ def qualified_name(application: str, service: str) -> str:
     return f"{application}_{service}"
 
 
-def clash_warnings(spec: Spec, present: Mapping[str, object]) -> list[str]:
+def clash_warnings(spec: Spec, present: Mapping[str, Sequence[AttachedService]]) -> list[str]:
     """Return a warning for each DNS name of ``spec`` that is ambiguous in one of its shared networks.
 
-    ``present`` maps each shared network's name to the ``services`` list that a node reported for it. Malformed entries
-    are skipped. A node with an older version reports none.
+    ``present`` has the services in each shared network, by the network's name.
     """
     found: list[str] = []
     for network in spec.networks:
-        others = [
-            other for other in _attached_services(present.get(network.external_name)) if other.application != spec.name
-        ]
+        others = [other for other in present.get(network.external_name, ()) if other.application != spec.name]
         members = [service for service in spec.services if network.name in (service.networks or (DEFAULT_NETWORK,))]
         # The proxy finds a service with a domain by its address, and its own application resolves it first.
         routed = {service.name for service in members if declared_domains(service)}
@@ -82,10 +79,3 @@ def _warnings(spec: Spec, network: Network, members: Sequence[Service], name: st
 
 def _names(service: Service, network: str) -> set[str]:
     return {service.name, *(alias.name.lower() for alias in service.aliases if alias.network in ("", network))}
-
-
-def _attached_services(listed: object) -> Iterator[_AttachedService]:
-    for entry in listed if isinstance(listed, list | tuple) else ():
-        match entry:
-            case {"application": str(application), "service": str(service), "aliases": [*aliases]} if application:
-                yield _AttachedService(application, service, frozenset({service, *map(str, aliases)}))

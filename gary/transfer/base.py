@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from gary.model.image_pins import Pin
+    from gary.protocol.replies.images import TicketFields
 
 CONTAINER_KEY = "container"
 """What a client names as the content when it presents a ticket for a container."""
@@ -48,6 +49,9 @@ class Ticket:
     port: int
     certificate: str
     secret: str = field(repr=False)
+
+    def to_json(self) -> TicketFields:
+        return {"port": self.port, "certificate": self.certificate, "secret": self.secret}
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from gary.cli.application_names import applications_with_service
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import split_source
 from gary.model.errors import CommandError, ErrorCode
@@ -16,11 +17,14 @@ from gary.transfer.base import StreamKind
 from gary.transfer.containers.client import Target
 from gary.transfer.errors import TransferFailed
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import ContainerTicketReply
+
 
 def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileged: bool = False) -> Target:
     """Get a ticket for ``replica``, which is ``APP/SERVICE[/INDEX]``. APP may be omitted if it is unambiguous."""
 
-    def request(app: str, *slot: str | None) -> Answer:
+    def request(app: str, *slot: str | None) -> ContainerTicketReply:
         name = "/".join(filter(None, slot))
         return agent.call(ops.CONTAINER_TICKET, app=app, slot=name, kind=kind.value, privileged=is_privileged)
 
@@ -36,7 +40,7 @@ def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileg
         if len(apps) != 1:
             raise
         answer = request(apps[0], normalized_name(first), second)
-    return Target.from_answer(agent.socket_path, answer)
+    return Target.of(agent.socket_path, answer, answer)
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
+from typing import TYPE_CHECKING
 
 from gary.cli.connection.client import Answer, Client
 from gary.cli.exit_codes import AgentUnreachable
@@ -14,6 +15,10 @@ from gary.model.reasons import describe
 from gary.protocol import operations as ops
 from gary.text.printable import printable
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import Dated, FailureLine, FailureLogs, LogsItem, SavedLine
+    from gary.protocol.replies.status import FailureRow
 
 LINES_SHOWN = 20
 """How many log lines of each failed container are shown after a failed deploy."""
@@ -27,35 +32,42 @@ def plain(line: object) -> str:
     return printable(_COLOUR.sub("", str(line)).expandtabs())
 
 
-def heading(failure: Answer) -> str:
+def heading(failure: FailureRow) -> str:
     """Return the line that introduces a failed container's logs: the replica, the node, the time and the reason."""
     generation = f" (generation {failure['generation']})" if "generation" in failure else ""
-    at = failure.get("at")
-    when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
-    reason = describe(str(failure.get("reason")))
-    verb = "ended" if is_one_off(str(failure.get("slot"))) else "failed"
-    return f"{failure.get('slot')}{generation} {verb} on {failure.get('node_name')}{when}: {reason}"
+    when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if 0 < (at := failure["at"]) < 2**35 else ""
+    verb = "ended" if is_one_off(failure["slot"]) else "failed"
+    return f"{failure['slot']}{generation} {verb} on {failure['node_name']}{when}: {describe(failure['reason'])}"
 
 
-def lines(failure: Answer) -> Iterator[Answer]:
+def lines(failure: FailureLogs) -> Iterator[FailureLine]:
     """Yield a failed container's log lines, then its health check's output, in the item format of ``gary logs``.
 
     The lines are not escaped yet.
     """
-    common = {key: failure.get(key) for key in ("slot", "node_name", "generation", "at", "reason")}
-    yield from ({**common, **line} for line in failure.get("lines", ()))
-    dated = {"timestamp": failure["timestamp"]} if "timestamp" in failure else {}
-    for line in str(failure.get("check_output", "")).splitlines():
-        yield {**common, "stream": CHECK_STREAM, "line": line, **dated}
+    dated: Dated = {"timestamp": failure["timestamp"]} if "timestamp" in failure else {}
+    for line in (*failure["lines"], *_check_lines(failure, dated)):
+        yield {
+            "slot": failure["slot"],
+            "node_name": failure["node_name"],
+            "generation": failure.get("generation"),
+            "at": failure["at"],
+            "reason": failure["reason"],
+            **line,
+        }
 
 
-def text(line: Answer) -> str:
-    return ("health check: " if line.get("stream") == CHECK_STREAM else "") + plain(line.get("line", ""))
+def _check_lines(failure: FailureRow, dated: Dated) -> list[SavedLine]:
+    return [{"stream": CHECK_STREAM, "line": line, **dated} for line in failure["check_output"].splitlines()]
+
+
+def text(line: SavedLine) -> str:
+    return ("health check: " if line["stream"] == CHECK_STREAM else "") + plain(line["line"])
 
 
 def previous(
-    items: Iterable[Answer], source: str, warn: Callable[[str], None], *, is_filtered: bool = False
-) -> list[Answer]:
+    items: Iterable[LogsItem], source: str, warn: Callable[[str], None], *, is_filtered: bool = False
+) -> list[FailureLogs]:
     """Return the failed containers in a ``gary logs --previous`` response, oldest first.
 
     ``warn`` is called for each node whose logs are unavailable. Raises ``CommandError`` if there is no failed
@@ -64,9 +76,7 @@ def previous(
     answer = list(items)
     for item in answer:
         if "unavailable" in item:
-            warn(
-                f"warning: cannot get the logs of failed containers from {item.get('node_name')}: {item['unavailable']}"
-            )
+            warn(f"warning: cannot get the logs of failed containers from {item['node_name']}: {item['unavailable']}")
         elif "lost" in item:
             warn(
                 f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command again"
@@ -76,16 +86,16 @@ def previous(
         message = f"no logs of a failed container are stored for {source}" + (" at that time" if is_filtered else "")
         command = shell_command("gary logs {}", source)
         raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: {command}")
-    return sorted(found, key=lambda failure: failure.get("at", 0.0))
+    return sorted(found, key=lambda failure: failure["at"])
 
 
 def failing_checks(status: Answer) -> list[str]:
     """Return the output of one failing health check for each service, as lines for ``gary status``."""
-    checked = _one_per_service(entry for entry in status.get("failures", ()) if entry.get("check_output"))
+    checked = _one_per_service(entry for entry in status.get("failures", ()) if entry["check_output"])
     return [
         line
         for failure in checked
-        for line in (heading(failure), *(f"  | {plain(entry['line'])}" for entry in lines(failure)))
+        for line in (heading(failure), *(f"  | {plain(entry)}" for entry in failure["check_output"].splitlines()))
     ]
 
 
@@ -96,7 +106,7 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
     """
     report = []
     for failure in _one_per_service(status.get("failures", ()))[:SERVICES_SHOWN]:
-        service, _, index = str(failure.get("slot")).partition("/")
+        service, _, index = failure["slot"].partition("/")
         try:
             items = list(
                 client.stream(ops.LOGS, app=app, service=service, index=index, tail=LINES_SHOWN, previous=True)
@@ -104,10 +114,9 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
         except (CommandError, AgentUnreachable) as error:
             report += [heading(failure), f"  cannot get the container's logs: {error.message}"]
             continue
-        stored = next(
-            (item for item in items if item.get("node_name") == failure.get("node_name") and "lines" in item), None
-        )
-        report += [heading(stored or failure), *(f"  | {text(line)}" for line in lines(stored or failure))]
+        stored = next((item for item in items if "lines" in item and item["node_name"] == failure["node_name"]), None)
+        shown = _check_lines(failure, {}) if stored is None else lines(stored)
+        report += [heading(stored or failure), *(f"  | {text(line)}" for line in shown)]
         if stored is not None and not stored["lines"]:
             report.append("  The container wrote no logs.")
         else:
@@ -115,9 +124,9 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
     return report
 
 
-def _one_per_service(failures: Iterable[Answer]) -> list[Answer]:
+def _one_per_service(failures: Iterable[FailureRow]) -> list[FailureRow]:
     """Return the first failure of each service. That is the most recent, because a status lists the newest first."""
-    found: dict[str, Answer] = {}
+    found: dict[str, FailureRow] = {}
     for failure in failures:
-        found.setdefault(str(failure.get("slot")).partition("/")[0], failure)
+        found.setdefault(failure["slot"].partition("/")[0], failure)
     return list(found.values())

@@ -4,12 +4,12 @@ import itertools
 import math
 import time
 from collections.abc import Iterator
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.cli.application_names import application, applications_with_service, hint_if_service_name
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Follow, client, split_source
 from gary.cli.subcommands import subcommand
@@ -19,6 +19,9 @@ from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import FailureLine, LogLine, LogsItem
 
 
 @subcommand(
@@ -111,8 +114,8 @@ class _Printer:
         self._prefixes = Prefixes()
         self._undated: set[str] = set()
 
-    def line(self, item: Answer, text: str) -> None:
-        slot = str(item.get("slot", ""))
+    def line(self, item: "LogLine | FailureLine", text: str) -> None:
+        slot = item["slot"]
         if self._has_timestamps and "timestamp" not in item and slot not in self._undated:
             self._undated.add(slot)
             print_stderr(f"warning: lines of {slot} have no timestamps: its runtime does not record them")
@@ -123,23 +126,23 @@ class _Printer:
         print_container_output(prefix, colour, f"{item['timestamp']} {text}" if "timestamp" in item else text)
 
 
-def _print_current(items: Iterator[Answer], printer: _Printer) -> list[str]:
+def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:
     """Print the lines of running containers. Return the replicas that were left out."""
     left_out: dict[str, None] = {}
     for item in items:
         if "unavailable" in item:
-            left_out[str(item.get("slot"))] = None
-            print_stderr(f"warning: skipping {item.get('slot')} on {item.get('node_name')}: {item['unavailable']}")
-        elif "lost" not in item:
-            printer.line(item, str(item.get("line", "")))
-        elif printer.as_json:
+            left_out[item["slot"]] = None
+            print_stderr(f"warning: skipping {item['slot']} on {item['node_name']}: {item['unavailable']}")
+        elif "line" in item:
+            printer.line(item, item["line"])
+        elif "lost" in item and printer.as_json:
             print_json(item)
-        else:
+        elif "lost" in item:
             print_stderr(f"({item['lost']} log lines were dropped in transit)")
     return list(left_out)
 
 
-def _print_previous(items: Iterator[Answer], source: str, printer: _Printer, *, is_filtered: bool) -> list[str]:
+def _print_previous(items: Iterator["LogsItem"], source: str, printer: _Printer, *, is_filtered: bool) -> list[str]:
     """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr.
 
     Return the replicas and nodes that were left out. Raises ``CommandError`` if there is no failed container.
@@ -151,10 +154,10 @@ def _print_previous(items: Iterator[Answer], source: str, printer: _Printer, *, 
         print_stderr(failed_container_logs.heading(failure))
         for line in failed_container_logs.lines(failure):
             printer.line(line, failed_container_logs.text(line))
-    return [str(item.get("slot") or item.get("node_name")) for item in again if "unavailable" in item]
+    return [item.get("slot") or item["node_name"] for item in again if "unavailable" in item]
 
 
-def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer]:
+def _log_items(agent: Client, source: str, **options: object) -> Iterator["LogsItem"]:
     """Yield the log lines of ``source``, which is ``APP[/SERVICE[/INDEX]]``.
 
     APP may be omitted if exactly one application has a service with the given name.

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.containers.process_streams import Stdio, attach
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import print_stderr, print_stdout, print_warnings, progress_message
@@ -23,6 +23,8 @@ from gary.transfer.containers.client import Target
 if TYPE_CHECKING:
     from gary.cli.deploy.compose_files import ComposeSelection
     from gary.compose import Application
+    from gary.protocol.replies.common import Empty, Gap
+    from gary.protocol.replies.containers import RunItem
 
 SILENCE_S_MAX = 30.0
 """The container's node repeats its status every two seconds."""
@@ -32,14 +34,14 @@ _MAY_HAVE_RUN = "the command may have run in part; 'gary events' shows how it en
 class _Status:
     """Reads the response to ``run`` in a thread. The node removes the container when this process exits."""
 
-    def __init__(self, items: Iterator[Answer]) -> None:
-        self._items: queue.SimpleQueue[Answer | GaryError] = queue.SimpleQueue()
-        self._last: Answer = {"stage": ""}
+    def __init__(self, items: Iterator[RunItem | Empty | Gap]) -> None:
+        self._items: queue.SimpleQueue[RunItem | GaryError] = queue.SimpleQueue()
+        self._last: RunItem | None = None
         self._printed: set[str] = set()
         threading.Thread(target=self._read, args=(items,), daemon=True).start()
 
-    def _read(self, items: Iterator[Answer]) -> None:
-        last: Answer = {}
+    def _read(self, items: Iterator[RunItem | Empty | Gap]) -> None:
+        last: RunItem | None = None
         try:
             for item in items:
                 if "stage" in item and (item != last or self._items.empty()):
@@ -48,9 +50,9 @@ class _Status:
         except GaryError as error:
             self._items.put(error)
 
-    def wait(self, is_reached: Callable[[Answer], bool]) -> Answer:
+    def wait(self, is_reached: Callable[[RunItem], bool]) -> RunItem:
         """Return the first status that ``is_reached``, and print what the container waits for meanwhile."""
-        while not is_reached(self._last):
+        while self._last is None or not is_reached(self._last):
             try:
                 item = self._items.get(timeout=SILENCE_S_MAX)
             except queue.Empty:
@@ -59,9 +61,9 @@ class _Status:
             if isinstance(item, GaryError):
                 raise item
             # A reason that is repeated has lasted, so it is worth a line.
-            if item == self._last and item.get("reason") and item["reason"] not in self._printed:
+            if item == self._last and item["reason"] and item["reason"] not in self._printed:
                 self._printed.add(item["reason"])
-                print_stderr(f"{item.get('node_name')}: {item['reason']}")
+                print_stderr(f"{item['node_name']}: {item['reason']}")
             self._last = item
         return self._last
 
@@ -70,13 +72,13 @@ def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
     """Run the container, and return its exit code. ``arguments`` are those of the ``run`` operation."""
     status, created = _create_any(agent, arguments, choice)
     start = partial(_start, agent, arguments["app"], status, created)
-    exit_code = attach(Target.from_answer(agent.socket_path, {**created, **created["ticket"]}), stdio, start)
+    exit_code = attach(Target.of(agent.socket_path, created, created["ticket"]), stdio, start)
     try:
         # A container that its node has stopped may exit with 0, although the command was interrupted.
         exited = status.wait(lambda item: item["stage"] == "exited")
     except CommandError as error:
         raise CommandError(ErrorCode.UNAVAILABLE, error.message, _MAY_HAVE_RUN) from error
-    if exited.get("reason"):
+    if exited["reason"]:
         print_stderr(f"warning: {exited['reason']}")
     return exit_code
 
@@ -86,16 +88,16 @@ def run_detached(agent: Client, arguments: Mapping[str, Any], choice: ComposeSel
     app, (status, created) = arguments["app"], _create_any(agent, {**arguments, "detach": True}, choice)
     _start(agent, app, status, created)
     name = f"{app}/{service_of(created['slot'])}"
-    print_stderr(f"started on {created.get('node_name')}; to see its output: {shell_command('gary logs {} -f', name)}")
+    print_stderr(f"started on {created['node_name']}; to see its output: {shell_command('gary logs {} -f', name)}")
     print_stdout(name)
 
 
-def _start(agent: Client, app: str, status: _Status, created: Answer) -> None:
+def _start(agent: Client, app: str, status: _Status, created: RunItem) -> None:
     agent.call(ops.START_RUN, app=app, node=created["node"], id=created["id"])
     status.wait(lambda item: item["stage"] in ("running", "exited"))
 
 
-def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection) -> tuple[_Status, Answer]:
+def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection) -> tuple[_Status, RunItem]:
     """Create the container from the deployed service, or else from the Compose file."""
     missing: CommandError | None = None
     try:
@@ -109,7 +111,7 @@ def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
     return _create(agent, {**arguments, **_upload_service(agent, choice, missing)})
 
 
-def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, Answer]:
+def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, RunItem]:
     status = _Status(agent.stream(ops.RUN, **arguments))
     with progress_message(f"creating a container of {arguments['service']}"):
         created = status.wait(lambda item: "ticket" in item)
@@ -117,7 +119,7 @@ def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, Answe
     return status, created
 
 
-def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandError | None) -> Answer:
+def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandError | None) -> Mapping[str, object]:
     """Read the service from the Compose file, build it, and upload what it needs. Return arguments for ``run``."""
     from gary.cli.deploy.compose_files import has_default_file, read_application
     from gary.cli.images.drill_builds import with_own_tags

@@ -2,17 +2,20 @@
 
 import time
 from collections.abc import Iterator
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.options import App, AsJson, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import RemoveReply
 
 WAIT_TIMEOUT_S = 300.0
 POLL_INTERVAL_S = 0.2
@@ -51,25 +54,25 @@ def remove(
     if as_json:
         print_json(answer)
     else:
-        print_stdout(f"removed {answer.get('removed', app)}")
+        print_stdout(f"removed {answer['removed']}")
         for line in _notes(app, answer):
             print_stderr(line)
 
 
-def _notes(app: str, answer: Answer) -> Iterator[str]:
+def _notes(app: str, answer: "RemoveReply") -> Iterator[str]:
     """Say where the data is, and how to reach what Docker Compose would not find."""
-    for row in answer.get("kept_data", ()):
+    for row in answer["kept_data"]:
         yield f"data kept on {row['node_name']}: {', '.join(row['names'])}"
-    export, hosts = shell_command("gary export-data {}", app), answer.get("data_hosts", ())
-    if answer.get("has_replicated_data"):
+    export, hosts = shell_command("gary export-data {}", app), answer["data_hosts"]
+    if answer["has_replicated_data"]:
         yield f"its replicated data is kept; before you use it with Docker Compose, run: {export}"
-    if answer.get("has_replicated_data") and len(hosts) > 1:
-        yield (f"its data is on {', '.join(map(str, hosts))}, and Compose needs it on one host; that command says how")
+    if answer["has_replicated_data"] and len(hosts) > 1:
+        yield (f"its data is on {', '.join(hosts)}, and Compose needs it on one host; that command says how")
 
 
 def _follow(agent: Client, app: str, timeout_s: float) -> None:
     began_s, printed = time.monotonic(), ""
-    while progress := _progress(_holders(agent, app)):
+    while progress := _progress(agent, app):
         waited_s = time.monotonic() - began_s
         if waited_s >= timeout_s:
             print_stderr(f"stopped waiting after {timeout_s:g} s; the removal continues: {progress}")
@@ -79,26 +82,19 @@ def _follow(agent: Client, app: str, timeout_s: float) -> None:
         time.sleep(POLL_INTERVAL_S)
 
 
-def _holders(agent: Client, app: str) -> Answer:
-    """Ask the agent which nodes still have the deployment.
-
-    The result is empty if all of them are unreachable. They stop its containers when they come back.
-    """
-    try:
-        return agent.call(ops.HOLDERS, app=app)
-    except CommandError as error:
-        if error.code is not ErrorCode.UNAVAILABLE:
-            raise
-        return {}
-
-
-def _progress(holders: Answer) -> str:
+def _progress(agent: Client, app: str) -> str:
     """Return a line that shows which containers are still stopping, or "" when the removal is complete.
 
     It names services if the local node has the deployment. Otherwise it can only name nodes.
     """
+    try:
+        holders = agent.call(ops.HOLDERS, app=app)
+    except CommandError as error:
+        if error.code is not ErrorCode.UNAVAILABLE:
+            raise
+        return ""  # All of its nodes are unreachable. They stop its containers when they come back.
     if "removal" not in holders:
-        nodes = sorted(str(holder["name"]) for holder in holders.get("holders", ()))
+        nodes = sorted(holder["name"] for holder in holders["holders"])
         return f"stopping containers on {', '.join(nodes)}" if nodes else ""
     stopping = ", ".join(entry["service"] for entry in holders["removal"] if not entry["waits_for"])
     waiting = ", ".join(entry["service"] for entry in holders["removal"] if entry["waits_for"])

@@ -59,4 +59,4 @@ def _always_recreates(agent: Client) -> bool:
     """Whether the agent is older than the field ``recreate``, and so rejects it."""
     from gary.spec.restarts import keeps_containers
 
-    return not keeps_containers(str(agent.call(ops.VERSION).get("version")))
+    return not keeps_containers(agent.call(ops.VERSION)["version"])

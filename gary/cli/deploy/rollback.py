@@ -4,7 +4,6 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer
 from gary.cli.deploy.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -50,25 +49,25 @@ def rollback(
     agent, app = client(context), app.lower()
     with progress_message(f"planning the rollback of {app}"):
         plan = agent.call(ops.ROLLBACK, app=app, generation=generation, dry_run=True)
-    target = plan.get("to_generation")
+    target = plan["to_generation"]
     print_stderr(f"{app}: {'would roll' if dry_run else 'rolling'} back to generation {target}")
-    _warn_of_old_secrets(plan, asks=not (yes or as_json or dry_run))
+    _warn_of_old_secrets(plan["old_secrets"], asks=not (yes or as_json or dry_run))
     if dry_run:
         print_changes(plan, as_json, dry_run=True)
         return
     warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
-        answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan.get("from_stamp"))
-    print_changes(answer, as_json, dry_run=bool(answer.get("waits_for")), warned=warned)
-    if answer.get("waits_for"):
+        answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan["from_stamp"])
+    print_changes(answer, as_json, dry_run="waits_for" in answer, warned=warned)
+    if "waits_for" in answer:
         wait_for_upgrade(answer, detach=detach)
     elif not detach:
         advice = f"To choose another generation, see: {shell_command('gary history {}', app)}"
         wait_and_report(agent, answer, timeout_s, as_json, advice)
 
 
-def _warn_of_old_secrets(plan: Answer, *, asks: bool) -> None:
-    if not (names := list(map(str, plan.get("old_secrets", ())))):
+def _warn_of_old_secrets(names: list[str], *, asks: bool) -> None:
+    if not names:
         return
     what = f"old values of the secrets {', '.join(names)}" if names[1:] else f"an old value of the secret {names[0]}"
     print_stderr(f"warning: this brings back {what}")

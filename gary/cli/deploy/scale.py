@@ -37,6 +37,6 @@ def scale(
         answer = client(context).call(ops.SCALE, app=app.lower(), services=replicas)
     print_changes(answer, as_json, dry_run=False)
     if not detach:
-        before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]
+        before = [f"{name}={count}" for name, count in answer["replicas_before"].items() if name in replicas]
         rollback_plan = f"To undo this, run: {shell_command('gary scale {} {}', app, before)}" if before else ""
         wait_and_report(client(context), answer, timeout_s, as_json, rollback_plan)

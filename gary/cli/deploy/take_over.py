@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import NotConverged
-from gary.cli.output.cells import as_mapping, rows_of
 from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.core.client.local_artifacts import RunningImage
 from gary.core.commands.node_names import counted
@@ -16,6 +16,9 @@ from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.protocol import operations as ops
 from gary.spec import Spec, to_json
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import ComposeContainer, TakeOverFields
 
 _REFUSALS = (ErrorCode.BAD_REQUEST, ErrorCode.REFUSED, ErrorCode.CONFLICT, ErrorCode.NAME_TAKEN)
 """A deploy that ends with one of these has changed nothing."""
@@ -28,30 +31,29 @@ class TakeOver:
     agent: Client
     spec: Spec
     request: Mapping[str, object]
-    plan: Answer
+    plan: TakeOverFields
 
     @property
     def images(self) -> dict[str, RunningImage]:
         """The image of each service's first container."""
-        node = str(self.plan.get("node"))
-        replaced = sorted(self._replaced(), key=lambda each: str(each["slot"]), reverse=True)
-        return {str(each["service"]): RunningImage(node, str(each["image_id"])) for each in replaced}
+        replaced = sorted(self._replaced(), key=lambda each: each["slot"] or "", reverse=True)
+        return {each["service"]: RunningImage(self.plan["node"], each["image_id"]) for each in replaced}
 
     def show(self, *, asks: bool) -> None:
         """Print the plan. Raises ``CommandError`` if it ``asks`` and the user declines."""
-        running = [str(each["name"]) for each in rows_of(self.plan, "containers") if each.get("is_running")]
+        running = _running(self.plan)
         stop = f"Stop {', '.join(running)}, in that order." if running else "Compose's containers are already stopped."
         lines = [
-            f"Take over {self.spec.name} from Docker Compose on {self.plan.get('node_name')}:",
+            f"Take over {self.spec.name} from Docker Compose on {self.plan['node_name']}:",
             "  1. Prepare the networks and containers, with the images that Compose uses now.",
             f"  2. {stop} They are kept, and a reboot does not start them.",
             "  3. Start the services on that host:",
         ]
         for container in reversed(self._replaced()):
             lines.append(f"     {container['slot']} replaces {container['name']}")
-            service = self.spec.service(str(container["service"]))
+            service = self.spec.service(container["service"])
             verb = "gets the data of" if service is not None and service.replicate else "stays on"
-            lines += [f"       {each['target']} {verb} {each['source']}" for each in rows_of(container, "data")]
+            lines += [f"       {each['target']} {verb} {each['source']}" for each in container["data"]]
         if replicated := [service.name for service in self.spec.services if service.replicate]:
             lines.append(f"     The data of {', '.join(replicated)} first moves into replicated storage.")
             lines.append("     The originals are kept as NAME.before-DATE-ID.")
@@ -62,8 +64,8 @@ class TakeOver:
     def _left_files(self) -> list[str]:
         lines = [
             f"  {each['name']} has {counted(left['count'], 'file')} in: {', '.join(left['paths'])}"
-            for each in rows_of(self.plan, "containers")
-            if (left := as_mapping(each.get("left_files"))).get("count")
+            for each in self.plan["containers"]
+            if (left := each.get("left_files")) and left["count"]
         ]
         title = "These files are outside the mounts, so they stay in Compose's containers; 'docker cp' can copy them:"
         return [title, *lines] if lines else []
@@ -87,7 +89,7 @@ class TakeOver:
             now = _planned(self.agent, self.spec, self.request)
         except GaryError as error:
             return [f"Cannot tell whether Compose still runs {self.spec.name}: {error}", self._way_back()]
-        if now is None or not _running(now) or _running(now) < _running(self.plan):
+        if now is None or not _running(now) or set(_running(now)) < set(_running(self.plan)):
             return [f"Compose no longer runs {self.spec.name}.", self._way_back()]
         cancel = shell_command("gary remove {}", self.spec.name)
         return [
@@ -97,14 +99,14 @@ class TakeOver:
     def _way_back(self) -> str:
         verbs = ["remove", *(["export-data"] if any(service.replicate for service in self.spec.services) else [])]
         commands = " and ".join(f"'{shell_command('gary {} {}', verb, self.spec.name)}'" for verb in verbs)
-        place = f"in {self.plan.get('directory') or 'its directory'} on {self.plan.get('node_name')}"
+        place = f"in {self.plan['directory'] or 'its directory'} on {self.plan['node_name']}"
         # A stopped container cannot start once its network has been removed.
         recreates = {"--force-recreate": any(network.subnet for network in self.spec.networks)}
         up = shell_command("docker compose -p {} up -d {}", self.spec.name, recreates)
         return f"To return to Compose with all data, run {commands}, and then '{up}' {place}."
 
-    def _replaced(self) -> list[Answer]:
-        return [each for each in rows_of(self.plan, "containers") if each.get("slot")]
+    def _replaced(self) -> list[ComposeContainer]:
+        return [each for each in self.plan["containers"] if each["slot"]]
 
 
 def plan_take_over(agent: Client, spec: Spec, request: Mapping[str, object]) -> TakeOver | None:
@@ -114,11 +116,9 @@ def plan_take_over(agent: Client, spec: Spec, request: Mapping[str, object]) -> 
     return None if plan is None else TakeOver(agent, spec, request, plan)
 
 
-def _planned(agent: Client, spec: Spec, request: Mapping[str, object]) -> Answer | None:
-    answer = agent.call(ops.DEPLOY, **{**request, "spec": to_json(spec), "dry_run": True})
-    plan: Answer | None = answer["take_over"]
-    return plan
+def _planned(agent: Client, spec: Spec, request: Mapping[str, object]) -> TakeOverFields | None:
+    return agent.call(ops.DEPLOY, **{**request, "spec": to_json(spec), "dry_run": True})["take_over"]
 
 
-def _running(plan: Answer) -> set[object]:
-    return {each.get("name") for each in rows_of(plan, "containers") if each.get("is_running")}
+def _running(plan: TakeOverFields) -> list[str]:
+    return [each["name"] for each in plan["containers"] if each["is_running"]]

@@ -24,7 +24,7 @@ def images_from_agent(agent: Client, app: str, names: Sequence[str]) -> dict[str
     if not names or not agent.is_local or not (engine := socket_identity(local_engine_url())):
         return None
     try:
-        if agent.call(ops.VERSION).get("engine_socket") != engine or agent.call(ops.HOLDERS, app=app).get("holders"):
+        if agent.call(ops.VERSION).get("engine_socket") != engine or agent.call(ops.HOLDERS, app=app)["holders"]:
             return None
         images = agent.call(ops.INSPECT_IMAGES, names=names)["images"]
         return {name: pin for name in names if (pin := inspected_in(images[name]))}

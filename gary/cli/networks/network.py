@@ -44,7 +44,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
     """
     answer = client(context).call(ops.PS)
     if as_json:
-        print_json({**answer, "deployments": [row for row in answer.get("deployments", ()) if row.get("network")]})
+        print_json({**answer, "deployments": [row for row in answer["deployments"] if row.get("network")]})
         return
     from gary.cli.networks.network_output import shared_networks_table
 

@@ -1,12 +1,12 @@
 """``gary rebalance``: spread an application's stateless replicas over the nodes again."""
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.cli.application_names import applications
-from gary.cli.connection.client import Answer, Client
-from gary.cli.connection.streamed_result import streamed_result
+from gary.cli.connection.client import Client
+from gary.cli.connection.streamed_result import final_result
 from gary.cli.deploy.deploy_steps import explain_ctrl_c
 from gary.cli.exit_codes import NotConverged
 from gary.cli.options import AsJson, client
@@ -15,6 +15,9 @@ from gary.cli.terminal import print_stderr, print_stdout
 from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 from gary.protocol.operations import REBALANCE_TIMEOUT_S
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import RebalanceReply
 
 
 @subcommand("gary rebalance", "gary rebalance shop --dry-run")
@@ -55,12 +58,17 @@ def _rebalance(agent: Client, name: str, timeout_s: float, *, dry_run: bool, as_
     """Rebalance one application, and print the result. Return a line for each replica that should move and did not."""
     with explain_ctrl_c("interrupted; no further replica moves", name):
         items = agent.stream(ops.REBALANCE, app=name, dry_run=dry_run, timeout_s=timeout_s)
-        result = streamed_result(items, "moves", f"the rebalance of {name} had finished", as_json=as_json)
+        result = final_result(
+            items,
+            lambda item: item if "moves" in item else None,
+            f"the rebalance of {name} had finished",
+            as_json=as_json,
+        )
     if not as_json:
         print_stdout(*_lines(name, result, dry_run=dry_run))
-    failed = {row["slot"]: row for row in result.get("failed", ())}
+    failed = {row["slot"]: row for row in result["failed"]}
     problems = [f"cannot move {name}/{slot} from {row['from']}: {row['reason']}" for slot, row in failed.items()]
-    for row in (row for row in result.get("violations", ()) if row["slot"] not in failed):
+    for row in (row for row in result["violations"] if row["slot"] not in failed):
         why = "it is stateful" if row["stateful"] else "no other node can take it now"
         problem = f"{name}/{row['slot']} stays on {row['node_name']}, where {row['reason']}: {why}"
         if dry_run or row["stateful"]:
@@ -70,11 +78,11 @@ def _rebalance(agent: Client, name: str, timeout_s: float, *, dry_run: bool, as_
     return problems
 
 
-def _lines(name: str, result: Answer, *, dry_run: bool) -> list[str]:
+def _lines(name: str, result: "RebalanceReply", *, dry_run: bool) -> list[str]:
     verb = "would move" if dry_run else "moved"
     lines = [
         f"{verb} {name}/{row['slot']} from {row['from']} to {row['to']}: {row['reason']}" for row in result["moves"]
     ]
     if result.get("truncated"):
         lines.append(f"more replicas of {name} would move")
-    return lines or ([] if result.get("failed") else [f"{name}: nothing to move"])
+    return lines or ([] if result["failed"] else [f"{name}: nothing to move"])

@@ -20,9 +20,11 @@ from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.images import ResolveReply
 
 
-def deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+def deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> DeployReply:
     """Have a node resolve the image tags, upload what the node lacks, then send the spec."""
     if router.agent.version.get("settled") == FIRST:  # Gary 0.17 would then drop the pins and the uploaded files.
         message = f"cannot deploy {name}: the cluster's upgrade from Gary 0.1 is not finished"
@@ -31,23 +33,23 @@ def deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: Local
         return router.after_removal(lambda: _try_deploy(router, name, arguments, cargo))
 
 
-def deploy_unresolved(router: Router, name: str, arguments: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+def deploy_unresolved(router: Router, name: str, arguments: Mapping[str, Any]) -> DeployReply:
     """Deploy a spec with its image tags as they are."""
     with listing_missing_grants(router, name, arguments):
         spec = with_secrets(router, arguments["spec"])
         spec, notes, present = with_networks(router, spec, is_planned=bool(arguments.get("dry_run")))
-        items = router.deploy_as_is(name, {**arguments, "spec": spec})
-    return [with_network_remarks(with_remarks(item, notes=notes), spec, present) for item in items]
+        answer = router.deploy_as_is(name, {**arguments, "spec": spec})
+    return with_network_remarks(with_remarks(answer, notes), spec, present)
 
 
-def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> DeployReply:
     spec = with_secrets(router, arguments["spec"])
     found = router.agent.holders(name)
     resolved = cargo.read_response(router.to_deployer(found, name, ops.RESOLVE, {**arguments, **cargo.arguments()}))
     spec = _pinned(spec, resolved)
     cargo.check_images(resolved)
     cargo.deliver(resolved)
-    same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
+    same = [holder for holder in found["holders"] if holder["node"] == resolved["node"]]
     found = {**found, "holders": same} if same else found
     is_dry_run, warnings = bool(arguments.get("dry_run")), list[str]()
     if "volumes" in resolved:
@@ -61,29 +63,25 @@ def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: 
     spec, notes, present = with_networks(router, spec, is_planned=is_dry_run)
     check_domains(spec, present)
     if cargo.preview and resolved.get("has_failover") and not is_dry_run:
-        *_, plan = router.to_deployer(found, name, ops.DEPLOY, {**arguments, "spec": spec, "dry_run": True})
-        cargo.preview(plan)
-    *_, answer = router.to_deployer(found, name, ops.DEPLOY, {**arguments, "spec": spec})
-    answer = with_remarks(answer, warnings=[*resolved.get("warnings", ()), *warnings])
-    pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
-    more = {
-        "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
-        "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
-        "moved_tags": resolved.get("moved_tags"),
-    }
-    answer = {**answer, **{key: entries for key, entries in more.items() if entries}}
+        cargo.preview(router.deploy(found, name, {**arguments, "spec": spec, "dry_run": True}))
+    answer = router.deploy(found, name, {**arguments, "spec": spec})
+    answer = with_remarks(answer, [*resolved["notes"], *notes], [*resolved.get("warnings", ()), *warnings])
+    if pinned := {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}:
+        answer["images"] = [{"name": image, "origin": pinned[image]} for image in sorted(pinned)]
+    if "moved_tags" in resolved:
+        answer["moved_tags"] = resolved["moved_tags"]
     return with_network_remarks(answer, spec, present)
 
 
 def prepare_run(
     router: Router, name: str, service: str, spec: Mapping[str, Any], cargo: LocalArtifacts
-) -> Mapping[str, Any]:
+) -> Mapping[str, object]:
     spec = with_secrets(router, spec)
     arguments = {"service": service, "spec": spec, **cargo.arguments()}
     resolved = cargo.read_response(router.to_deployment(name, ops.RESOLVE_RUN, arguments))
     cargo.deliver(resolved)
     spec, _, _ = with_networks(router, _pinned(spec, resolved), is_planned=False)
-    return {"spec": spec, "node": resolved.get("node")}
+    return {"spec": spec, "node": resolved["node"]}
 
 
 def prepare_restore(router: Router, name: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -93,11 +91,9 @@ def prepare_restore(router: Router, name: str, arguments: Mapping[str, Any]) -> 
     return {**arguments, "spec": spec}
 
 
-def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return ``spec`` with the pinned images from the last response item of ``resolve`` merged into its services."""
-    added = resolved.get("services")
-    if not isinstance(added, Mapping):
-        raise CommandError(ErrorCode.UNAVAILABLE, "the response was cut off while resolving the images", "deploy again")
+def _pinned(spec: Mapping[str, Any], resolved: ResolveReply) -> Mapping[str, Any]:
+    """Return ``spec`` with the pinned images merged into its services."""
+    added = resolved["services"]
     return {
         **spec,
         "services": {name: {**service, **added.get(name, {})} for name, service in spec["services"].items()},

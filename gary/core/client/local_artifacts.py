@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.images import InspectedImage, MovedTag, ResolveItem, ResolveReply
 
 Upload = Callable[[NodeId, Ticket, Content], None]
 """Uploads the content to a node's transfer worker, and returns when it is complete. Raises ``CommandError``."""
@@ -31,7 +36,7 @@ KeptImages = Mapping[str, RunningImage | None]
 class TagsMoved(CommandError):
     """A deploy has changed nothing, because it would give these ``unconfirmed`` services another image."""
 
-    def __init__(self, moved: Sequence[Mapping[str, Any]]) -> None:
+    def __init__(self, moved: Sequence[MovedTag]) -> None:
         images = ", ".join(sorted({row["image"] for row in moved}))
         super().__init__(ErrorCode.REFUSED, f"cannot deploy without confirmation: the tag of {images} has moved")
         self.moved = moved
@@ -55,7 +60,7 @@ class LocalArtifacts:
     blobs: tuple[Blob, ...] = ()
     kept: KeptImages = field(default_factory=dict)
     unconfirmed: frozenset[str] = frozenset()
-    preview: Callable[[Mapping[str, Any]], None] | None = None
+    preview: Callable[[DeployReply], None] | None = None
 
     def arguments(self) -> dict[str, Any]:
         """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""
@@ -68,20 +73,26 @@ class LocalArtifacts:
             "blobs": [content_out(blob) for blob in self.blobs],
         }
 
-    def read_response(self, items: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
-        """Show the progress in the response to ``resolve``, and return its last item. Raises ``CommandError``."""
-        item: Mapping[str, Any] = {}
+    def read_response(self, items: Iterable[ResolveItem | ResolveReply | Gap]) -> ResolveReply:
+        """Show the progress in the response to ``resolve``, and return its reply. Raises ``CommandError``."""
+        reply = None
         for item in items:
             if "progress" in item:
-                self.progress(str(item["progress"]))
-        return item
+                self.progress(item["progress"])
+            elif "services" in item:
+                reply = item
+        if reply is None:
+            raise CommandError(
+                ErrorCode.UNAVAILABLE, "the response was cut off while resolving the images", "deploy again"
+            )
+        return reply
 
-    def check_images(self, resolved: Mapping[str, Any]) -> None:
+    def check_images(self, resolved: ResolveReply) -> None:
         """Raise ``CommandError`` if the response to ``resolve`` replaces an image against the user's will."""
         if moved := [row for row in resolved.get("moved_tags", ()) if row["service"] in self.unconfirmed]:
             raise TagsMoved(moved)
 
-    def deliver(self, resolved: Mapping[str, Any]) -> None:
+    def deliver(self, resolved: ResolveReply) -> None:
         """Upload the images and files that the node requested in its response to ``resolve``.
 
         Raises ``CommandError`` if an upload fails, or if the node requests content that this deploy did not offer.
@@ -97,7 +108,7 @@ class LocalArtifacts:
                 ErrorCode.INTERNAL, message, "check whether the node runs a newer Gary version than this CLI"
             ) from error
         for content in contents:
-            self.upload(str(resolved.get("node")), ticket, content)
+            self.upload(resolved["node"], ticket, content)
 
     def _offered(self, value: object, path: str) -> Content:
         if "digest" in map_of(value, path):
@@ -117,14 +128,14 @@ def content_out(content: Content) -> dict[str, Any]:
     return {"name": content.name, "pin": pin_to_json(content.pin), "platform": content.platform}
 
 
-def inspected_out(pin: Pin | None) -> dict[str, Any]:
+def inspected_out(pin: Pin | None) -> InspectedImage:
     """Convert what an engine has under an image name to JSON. Unlike a spec, that includes the image's volumes."""
     if pin is None:
         return {"pin": None}
     return {"pin": pin_to_json(pin), "volumes": None if pin.volumes is None else list(pin.volumes)}
 
 
-def inspected_in(item: Mapping[str, Any]) -> Pin | None:
+def inspected_in(item: InspectedImage) -> Pin | None:
     """Parse the result of ``inspected_out``. Raises ``SpecError``."""
     volumes = None if item.get("volumes") is None else list_of(_WORD)(item["volumes"], "volumes")
     return None if item.get("pin") is None else replace(pin_from_json(item["pin"]), volumes=volumes)

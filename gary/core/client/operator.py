@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     from gary.core.access.trust.keys import KeyPair
     from gary.core.client.local_artifacts import LocalArtifacts
     from gary.core.client.shared_access import SharedCredential
+    from gary.protocol.operations import Item, Reply
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.deploy import DeployReply
 
 
 class Operator:
@@ -50,8 +53,11 @@ class Operator:
     def shared_credential(self, name: str) -> SharedCredential:
         return self._signer.shared_credential(name)
 
-    def command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def command(self, operation: Operation[Reply, Item], arguments: Mapping[str, Any]) -> Iterator[Reply | Item | Gap]:
         """Run a command on a node that can handle it, and yield the response items."""
+        return self._items(operation, arguments)
+
+    def _items(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Any]:
         name = _name_in(operation, arguments)
         if operation is ops.PS:
             yield self._listings.deployments(self._agent.call(ops.PS, arguments))
@@ -64,17 +70,17 @@ class Operator:
         elif operation is ops.DEPLOY:
             from gary.core.client.deploy_steps import deploy_unresolved
 
-            yield from deploy_unresolved(self._router, name, arguments)
+            yield deploy_unresolved(self._router, name, arguments)
         else:
             yield from self._router.to_deployment(name, operation, arguments)
 
-    def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+    def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> DeployReply:
         """Deploy an application with pinned ``images``, which the reply lists. ``command`` would not pin them."""
         from gary.core.client.deploy_steps import deploy
 
         return deploy(self._router, _name_in(ops.DEPLOY, arguments), arguments, cargo)
 
-    def prepare_run(self, service: str, spec: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+    def prepare_run(self, service: str, spec: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, object]:
         """Give the images and files of ``spec`` to the node that will run ``service``, which is not deployed.
 
         Return the ``spec`` and ``node`` arguments for ``run``.
@@ -83,7 +89,9 @@ class Operator:
 
         return prepare_run(self._router, _name_in(ops.DEPLOY, {"spec": spec}), service, spec, cargo)
 
-    def use_backups(self, operation: Operation, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def use_backups(
+        self, operation: Operation[Reply, Item], name: str, arguments: Mapping[str, Any]
+    ) -> Iterator[Reply | Item | Gap]:
         """Run an operation that reads the backups of ``name``, which need not exist, and yield the response items."""
         if "spec" in arguments:
             from gary.core.client.deploy_steps import prepare_restore

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from gary.core.client.missing_access import MissingAccess
 from gary.core.client.routing import Router
@@ -13,6 +13,14 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.networks import NetworkReply
+
+
+Networks = Mapping[str, "NetworkReply | None"]
+"""The shared networks of a spec by name, as they were before the deploy. One that was missing is None."""
 
 
 @contextlib.contextmanager
@@ -55,7 +63,7 @@ def _origin_of_secret(router: Router, name: str) -> str:
 
     document = PREFIX + name
     try:
-        *_, answer = router.to_deployment(document, ops.SECRET, {})
+        return router.call(document, ops.SECRET)["origin"]
     except CommandError as error:
         if error.code is ErrorCode.NOT_FOUND:
             return ""
@@ -63,12 +71,11 @@ def _origin_of_secret(router: Router, name: str) -> str:
         if isinstance(error, MissingAccess):
             raise MissingAccess(message, error.grants) from error
         raise CommandError(error.code, message, error.hint.replace("APP", document)) from error
-    return str(answer.get("origin", ""))
 
 
 def with_networks(
     router: Router, spec: Mapping[str, Any], *, is_planned: bool
-) -> tuple[Mapping[str, Any], list[str], dict[str, Mapping[str, Any]]]:
+) -> tuple[Mapping[str, Any], list[str], Networks]:
     """Return ``spec`` with the access keys of its shared networks, notes for the user, and each network's contents.
 
     Missing networks are created, except in a dry run (``is_planned``).
@@ -76,33 +83,30 @@ def with_networks(
     networks = spec.get("networks")
     if not isinstance(networks, list | tuple):
         return spec, [], {}
-    known, notes, present = [], [], {}
+    known, notes = [], []
+    present: dict[str, NetworkReply | None] = {}
     for network in networks:
         name = network.get("external_name") if isinstance(network, Mapping) else None
         if not isinstance(name, str) or not name:
             known.append(network)
             continue
-        found = _network(router, name)
-        key = str(found.get("key", ""))
-        present[name] = found
-        if not key:
+        found = present[name] = _network(router, name)
+        if found is None:
             notes.append(f"the shared network {name!r} {'would be' if is_planned else 'was'} created")
-        if not key and not is_planned:
+        if found is None and not is_planned:
             _create_network(router, name, is_internal=network.get("internal") is True)
-            key = str(_network(router, name).get("key", ""))
-        known.append({**network, "key": key})
+            found = _network(router, name)
+        known.append({**network, "key": "" if found is None else found["key"]})
     return {**spec, "networks": known}, notes, present
 
 
-def _network(router: Router, name: str) -> Mapping[str, Any]:
-    """Return the access ``key`` and ``services`` of the shared network ``name``, or nothing if it is missing."""
+def _network(router: Router, name: str) -> NetworkReply | None:
     try:
-        *_, answer = router.to_deployment(name, ops.NETWORK, {})
+        return router.call(name, ops.NETWORK)
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise
-        return {}
-    return answer
+        return None
 
 
 def _create_network(router: Router, name: str, *, is_internal: bool) -> None:
@@ -111,9 +115,9 @@ def _create_network(router: Router, name: str, *, is_internal: bool) -> None:
     router.deploy_as_is(name, {"spec": to_json(shared_network(name, is_internal=is_internal))})
 
 
-def check_domains(spec: Mapping[str, Any], present: Mapping[str, Mapping[str, Any]]) -> None:
+def check_domains(spec: Mapping[str, Any], present: Networks) -> None:
     """Raise ``CommandError`` if ``spec`` adds a domain that another application has in a shared network."""
-    if taken := {name: apps for found in present.values() for name, apps in found.get("domains", {}).items() if apps}:
+    if taken := {name: apps for found in present.values() if found for name, apps in found["domains"].items() if apps}:
         from gary.spec import from_json
         from gary.spec.domains import declared_domains
 
@@ -123,25 +127,32 @@ def check_domains(spec: Mapping[str, Any], present: Mapping[str, Mapping[str, An
                 raise CommandError(ErrorCode.NAME_TAKEN, message, "deploy that application without it first")
 
 
-def with_network_remarks(
-    answer: Mapping[str, Any], spec: Mapping[str, Any], present: Mapping[str, Mapping[str, Any]]
-) -> Mapping[str, Any]:
+def with_network_remarks(answer: DeployReply, spec: Mapping[str, Any], present: Networks) -> DeployReply:
     """Add remarks about DNS names and routing labels in shared networks. A node must have validated ``spec``."""
     if not present:
         return answer
     from gary.spec import from_json
-    from gary.spec.name_clashes import clash_warnings
+    from gary.spec.name_clashes import AttachedService, clash_warnings
     from gary.spec.routing_labels import label_remarks
 
     parsed = from_json(spec)
-    notes, warnings = label_remarks(parsed, {name: found.get("has_proxy") is True for name, found in present.items()})
-    clashes = clash_warnings(parsed, {name: found.get("services") for name, found in present.items()})
-    return with_remarks(answer, notes=notes, warnings=[*clashes, *warnings])
+    notes, warnings = label_remarks(
+        parsed, {name: bool(found and found["has_proxy"]) for name, found in present.items()}
+    )
+    attached = {
+        name: [
+            AttachedService(row["application"], row["service"], frozenset({row["service"], *row["aliases"]}))
+            for row in found["services"]
+            if row["application"]
+        ]
+        for name, found in present.items()
+        if found
+    }
+    return with_remarks(answer, notes, [*clash_warnings(parsed, attached), *warnings])
 
 
-def with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:
-    """Return ``answer`` with the ``remarks`` appended to its lists of the same names, such as ``warnings``."""
-    return {**answer, **{kind: [*answer.get(kind, ()), *added] for kind, added in remarks.items() if added}}
+def with_remarks(answer: DeployReply, notes: Sequence[str], warnings: Sequence[str] = ()) -> DeployReply:
+    return {**answer, "notes": [*answer["notes"], *notes], "warnings": [*answer["warnings"], *warnings]}
 
 
 def _shared_deployments(spec: Mapping[str, Any]) -> list[tuple[str, Operation]]:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from gary.core.client.local_agent import LocalAgent
+from gary.core.client.local_agent import LocalAgent, reply_in
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.model.identity import NodeId
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from gary.core.access.trust.envelope import Entropy
     from gary.core.access.trust.keys import KeyPair
     from gary.core.client.shared_access import SharedCredential
+    from gary.protocol.operations import Item, Reply
+    from gary.protocol.replies.common import Gap
 
 HELLO_WAIT_S = 3.0
 COMMAND_TIMEOUT_S = 30.0
@@ -77,8 +79,13 @@ class Signer:
         return shared_credential(self.key, name, self._agent.cluster)
 
     def send_to_any(
-        self, found: Mapping[str, Any], operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
-    ) -> Iterator[Mapping[str, Any]]:
+        self,
+        found: Mapping[str, Any],
+        operation: Operation[Reply, Item],
+        deployment: str,
+        name: str,
+        arguments: Mapping[str, Any],
+    ) -> Iterator[Reply | Item | Gap]:
         """Send a signed command to each node in ``found`` in turn, until one of them runs it.
 
         ``deployment`` is empty for a cluster-wide command. ``name`` is empty if the node is to report the deployment's
@@ -111,8 +118,13 @@ class Signer:
         return shell_command("gary grant {} {} --with-shared {}", name, self.shared_credential(name), role)
 
     def _try_holder(
-        self, holder: Recipient, operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
-    ) -> Generator[Mapping[str, Any], None, CommandError | None]:
+        self,
+        holder: Recipient,
+        operation: Operation[Reply, Item],
+        deployment: str,
+        name: str,
+        arguments: Mapping[str, Any],
+    ) -> Generator[Reply | Item | Gap, None, CommandError | None]:
         """Send a signed command to ``holder`` and yield its response. Return an error worth retrying elsewhere; raise
         others.
         """
@@ -140,7 +152,7 @@ class Signer:
         Raises ``CommandError`` otherwise. With ``may_be_shared``, the secret may also be one that ``gary grant
         --with-shared`` has derived. The secret of a grant for the cluster always counts, though all nodes know it.
         """
-        *_, answer = self._send(holder, ops.HELLO, deployment, {}, HELLO_WAIT_S)
+        answer = reply_in(ops.HELLO, self._send(holder, ops.HELLO, deployment, {}, HELLO_WAIT_S))
         reported_name = str(answer.get("name", ""))
         own = self.shared_credential(name or reported_name)
         watchwords = [own.application.watchword, self.shared_credential("").application.watchword]
@@ -163,7 +175,7 @@ class Signer:
 
     def _send(
         self, holder: Recipient, operation: Operation, deployment: str, arguments: Mapping[str, Any], wait_s: float
-    ) -> Iterator[Mapping[str, Any]]:
+    ) -> Iterator[Any]:
         from gary.core.access.trust.envelope import BadEnvelope, sign_command
 
         try:
@@ -221,9 +233,9 @@ def _recipients(found: Mapping[str, Any]) -> list[Recipient]:
     from gary.core.access.trust.keys import node_id_of
 
     holders: list[Recipient] = []
-    for entry in found.get("holders", ()):
-        match entry:
-            case {"node": str(node), "key": str(key), "epoch": int(boot_epoch), "name": str(name)}:
+    for entry in (each for each in found["holders"] if isinstance(each, dict)):
+        match entry.get("node"), entry.get("key"), entry.get("epoch"), entry.get("name"):
+            case str(node), str(key), int(boot_epoch), str(name):
                 public = _public(key)
                 if node_id_of(public) == node:
                     holders.append(Recipient(node, public, boot_epoch, name))

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.containers.removal import Removal
 from gary.core.deployments.deployment import Deployment
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.routing import Holder, HoldersReply, Location, StoppingService
 
 ADVERTISEMENT_WAIT_S = 5.0
 """How long a command waits for newly started nodes to advertise their deployments."""
@@ -68,7 +72,7 @@ def held(here: CommandedNode, id: DeploymentId) -> Deployment | None:
     return None if found is None or found.state.is_removed or found.state.spec is None else found
 
 
-async def holders(here: CommandedNode, command: Command) -> Json:
+async def holders(here: CommandedNode, command: Command) -> HoldersReply:
     """Reply with the nodes that store a deployment: this node (``here``), other nodes (``holders``), or none.
 
     Raises ``CommandError`` if all nodes that store it are down. Otherwise the operator would deploy it again here,
@@ -78,36 +82,27 @@ async def holders(here: CommandedNode, command: Command) -> Json:
     app = command["app"]
     id = here.enrolment.id_of(app)
     if (deployment := here.deployments.get(id)) is not None:
-        progress = {"removal": _progress(deployment.removal())} if deployment.state.is_removed else {}
-        return {"deployment": id, "here": True, "holders": [], **progress}
-    elsewhere = _elsewhere(here, app, id)
-    match elsewhere.code:
-        case ErrorCode.ELSEWHERE:
-            return {"here": False, **elsewhere.details}
-        case ErrorCode.NOT_FOUND:
-            return {"deployment": id, "here": False, "holders": []}
-        case _:
-            raise elsewhere
+        reply: HoldersReply = {"deployment": id, "here": True, "holders": []}
+        if deployment.state.is_removed:
+            reply["removal"] = _progress(deployment.removal())
+        return reply
+    if (error := _nowhere(here, app, id)) is None:
+        return elsewhere_reply(locate(here, id))
+    if error.code is not ErrorCode.NOT_FOUND:
+        raise error
+    return {"deployment": id, "here": False, "holders": []}
+
+
+def elsewhere_reply(found: Location) -> HoldersReply:
+    return {"here": False, "deployment": found["deployment"], "holders": found["holders"], "removed": found["removed"]}
 
 
 def _elsewhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError:
-    """Return the error for a deployment that is not on this node. It lists the nodes to ask, or says why there are
-    none.
-    """
-    others = _others(here, id)
-    alive = [node for node in others if node in here.cluster.alive]
-    lost = [] if alive else here.losses.lost().get(id, [])
-    if not lost and (not others or (not alive and here.tombstones.instances(id))):
-        return no_such_deployment(app, is_alone=here.cluster.is_isolated and bool(here.cluster.away()))
-    if not alive:
-        names = ", ".join(here.cluster.display_name(node) for node in sorted({*others, *lost}))
-        message = f"{_named(app)} is stored only on unreachable nodes: {names}"
-        hint = (
-            "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
-            f"each to free the name; the deployment's ID is {id[:8]}"
-        )
-        return CommandError(ErrorCode.UNAVAILABLE, message, hint)
-    message = f"{_named(app)} is not stored on this node, but on {', '.join(map(here.cluster.display_name, alive))}"
+    """Return the error for a deployment that is not on this node. It lists the nodes to ask, if there are any."""
+    if (error := _nowhere(here, app, id)) is not None:
+        return error
+    names = (here.cluster.display_name(node) for node in _others(here, id) if node in here.cluster.alive)
+    message = f"{_named(app)} is not stored on this node, but on {', '.join(names)}"
     hint = (
         "the 'gary' CLI forwards commands automatically; other clients must send the command to one of those "
         "nodes in an encrypted envelope, relayed by this node"
@@ -115,16 +110,30 @@ def _elsewhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError:
     return CommandError(ErrorCode.ELSEWHERE, message, hint, locate(here, id))
 
 
-def locate(here: CommandedNode, id: DeploymentId) -> Json:
-    """Return the live nodes that advertise the deployment, in the format of ``command_recipients``.
+def _nowhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError | None:
+    """Return the error that says why no other live node has the deployment, or None if one has."""
+    others = _others(here, id)
+    if any(node in here.cluster.alive for node in others):
+        return None
+    lost = here.losses.lost().get(id, [])
+    if not lost and (not others or here.tombstones.instances(id)):
+        return no_such_deployment(app, is_alone=here.cluster.is_isolated and bool(here.cluster.away()))
+    names = ", ".join(here.cluster.display_name(node) for node in sorted({*others, *lost}))
+    message = f"{_named(app)} is stored only on unreachable nodes: {names}"
+    hint = (
+        "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
+        f"each to free the name; the deployment's ID is {id[:8]}"
+    )
+    return CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
-    ``removed`` is true if this node knows that the deployment was removed. Those nodes may not know it yet.
-    """
+
+def locate(here: CommandedNode, id: DeploymentId) -> Location:
+    """Return the live nodes that advertise the deployment."""
     holders = command_recipients(here, _others(here, id))
     return {"deployment": id, "holders": holders, "removed": id in here.tombstones}
 
 
-def locate_others(here: CommandedNode) -> list[Json]:
+def locate_others(here: CommandedNode) -> list[Location]:
     """Locate each deployment that only other nodes store."""
     return [locate(here, id) for id in here.swim.directory.names() if id not in here.deployments]
 
@@ -133,7 +142,7 @@ def _others(here: CommandedNode, id: DeploymentId) -> list[NodeId]:
     return [node for node in here.cluster.responsible(id) if node != here.node]
 
 
-def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
+def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Holder]:
     """Return the live ``nodes``, each with the public key and boot epoch needed to encrypt a command to it.
 
     Nodes with a newer Gary come first, since they may support more operations, and then those without a fault.
@@ -155,7 +164,7 @@ def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Jso
     ]
 
 
-def _progress(removal: Removal) -> list[Json]:
+def _progress(removal: Removal) -> list[StoppingService]:
     """Return the services of a removed deployment that still have containers, each with the dependents it waits for."""
     services = sorted({service_of(promise.slot) for promise in removal.remaining})
     return [{"service": service, "waits_for": removal.awaited(service)} for service in services]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.client.local_artifacts import inspected_in, inspected_out
 from gary.core.commands.command import Command, Json
@@ -24,12 +24,15 @@ from gary.protocol import operations as ops
 from gary.spec import Pin, RuntimeName, SpecError, pin_from_json, pin_to_json
 from gary.transfer.base import Image, RegistryCredentials
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.images import InspectedImage, InspectImagesReply
+
 LOOK_WAIT_S = 5.0
 REGISTRY_WAIT_S = 3600.0
 """The timeout for a pull or registry query on another node. The request fails earlier if that node dies."""
 
 ImageIoRequest = InspectImage | QueryRegistry | Pull
-Answer = Pin | IoFailure | None
+ImageResult = Pin | IoFailure | None
 
 
 def members_with_engine(here: CommandedNode, deployment: Deployment | None) -> list[NodeId]:
@@ -44,7 +47,7 @@ def members_with_engine(here: CommandedNode, deployment: Deployment | None) -> l
     return [node for node, room in rooms if room is not None and RuntimeName.DOCKER in room.runtimes]
 
 
-async def ask_engine(here: CommandedNode, node: NodeId, id: DeploymentId, question: ImageIoRequest) -> Answer:
+async def ask_engine(here: CommandedNode, node: NodeId, id: DeploymentId, question: ImageIoRequest) -> ImageResult:
     """Run an image request on the engine of ``node``. Raises ``CommandError`` if too many requests are open."""
     try:
         if node != here.node:
@@ -68,7 +71,7 @@ def _is_hidden(here: CommandedNode, question: ImageIoRequest) -> bool:
     return here.settings.policy.objection(HostUse(resources=(f"image:{question.name}",))) is not None
 
 
-async def answer(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def answer(here: CommandedNode, command: Command, deployment: Deployment) -> InspectedImage:
     """Run another member's image request on this node's engine, and reply with the result."""
     with rejecting_invalid_arguments():
         question = _question_in(command, deployment.id)
@@ -77,7 +80,7 @@ async def answer(here: CommandedNode, command: Command, deployment: Deployment) 
     return inspected_out(pin)
 
 
-async def inspect_images(here: CommandedNode, command: Command) -> Json:
+async def inspect_images(here: CommandedNode, command: Command) -> InspectImagesReply:
     """Describe images for a client that uses this node's engine too. The agent has cached the slow part of that."""
     questions = {name: InspectImage(name) for name in command["names"]}
     if any(_is_hidden(here, question) for question in questions.values()):
@@ -121,7 +124,7 @@ def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
     return QueryRegistry(name, login) if command.has_flag("of_registry") else InspectImage(name)
 
 
-def pin_in(item: Mapping[str, Any]) -> Answer:
+def pin_in(item: InspectedImage) -> ImageResult:
     """Read the pin in a reply of another node."""
     try:
         return inspected_in(item)

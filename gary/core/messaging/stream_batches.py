@@ -7,7 +7,11 @@ a lost batch had. An empty batch ends the stream.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.containers import LogBatch, LogLine, MissingLogs
 
 BATCHES = "batches"
 """The argument without which Gary 0.17 sends a frame for each item."""
@@ -22,7 +26,7 @@ class Packer:
     """A buffer that collects stream items into batches. ``items`` holds those not yet taken."""
 
     def __init__(self) -> None:
-        self.items: list[Item] = []
+        self.items: list[LogLine | MissingLogs | Gap] = []
         self._first = 0
         self._size_bytes = 0
 
@@ -30,12 +34,12 @@ class Packer:
     def is_full(self) -> bool:
         return self._size_bytes >= SIZE_BYTES
 
-    def add(self, item: Item) -> None:
+    def add(self, item: LogLine | MissingLogs | Gap) -> None:
         self.items.append(item)
         self._size_bytes += ITEM_BYTES + sum(len(value) for value in item.values() if isinstance(value, str))
 
-    def take(self) -> Item:
-        batch = {"batch": self.items, "first": self._first}
+    def take(self) -> LogBatch:
+        batch: LogBatch = {"batch": self.items, "first": self._first}
         self._first += len(self.items)
         self.items, self._size_bytes = [], 0
         return batch

@@ -1,25 +1,113 @@
-"""The replies about containers."""
+"""The replies about single containers: streams to them, one-off runs, and logs."""
 
-from typing import Any
+from typing import NotRequired, TypedDict, final
 
-ContainerTicketReply = dict[str, Any]
-RunReply = dict[str, Any]
-RunItem = dict[str, Any]
-ResolveRunReply = dict[str, Any]
-ResolveRunItem = dict[str, Any]
-StartRunReply = dict[str, Any]
-EndRunReply = dict[str, Any]
-LogsReply = dict[str, Any]
-LogsItem = dict[str, Any]
-LocalLogsReply = dict[str, Any]
-LocalLogsItem = dict[str, Any]
-FilteredLogsReply = dict[str, Any]
-FilteredLogsItem = dict[str, Any]
-PreviousLogsReply = dict[str, Any]
-PreviousLogsItem = dict[str, Any]
-LocalFilteredLogsReply = dict[str, Any]
-LocalFilteredLogsItem = dict[str, Any]
-LocalPreviousLogsReply = dict[str, Any]
-LocalPreviousLogsItem = dict[str, Any]
-LocalFilteredPreviousLogsReply = dict[str, Any]
-LocalFilteredPreviousLogsItem = dict[str, Any]
+from gary.protocol.replies.common import Empty, Gap
+from gary.protocol.replies.images import ResolveItem, ResolveReply, TicketFields
+from gary.protocol.replies.reports import FailureSummary
+
+
+class ContainerPlace(TypedDict):
+    node: str
+    node_name: str
+    slot: str
+
+
+class ContainerTicketReply(TicketFields, ContainerPlace):
+    pass
+
+
+@final
+class RunItem(ContainerPlace):
+    """The complete status of a one-off container. It has a ``ticket`` while the client may attach."""
+
+    id: str
+    stage: str
+    reason: str
+    detached: bool
+    ticket: NotRequired[TicketFields]
+    exit_code: NotRequired[int | None]
+    warnings: NotRequired[list[str]]
+    """Only Gary 0.17 sends them."""
+
+
+RunReply = Empty
+StartRunReply = Empty
+ResolveRunItem = ResolveItem
+ResolveRunReply = ResolveReply
+
+
+class EndRunReply(TypedDict):
+    name: str
+    stopped: str
+
+
+class Dated(TypedDict, total=False):
+    timestamp: str
+
+
+class SavedLine(TypedDict):
+    stream: str
+    line: str
+    timestamp: NotRequired[str]
+
+
+@final
+class LogLine(TypedDict):
+    slot: str
+    node_name: str
+    stream: str
+    line: str
+    timestamp: NotRequired[str]
+
+
+@final
+class MissingLogs(TypedDict):
+    """Why the logs of a replica are left out. Without ``slot``, those of the whole node are."""
+
+    slot: NotRequired[str]
+    node_name: str
+    unavailable: str
+
+
+@final
+class FailureLogs(FailureSummary):
+    """The last lines of a failed container. ``timestamp`` is the time of the failure."""
+
+    node_name: str
+    lines: list[SavedLine]
+    timestamp: NotRequired[str]
+
+
+class FailureLine(SavedLine):
+    """A line of ``FailureLogs``, as the CLI prints it."""
+
+    slot: str
+    node_name: str
+    generation: int | None
+    at: float
+    reason: str
+
+
+@final
+class LogBatch(TypedDict):
+    """Lines on their way between nodes. A client gets them one by one."""
+
+    batch: list[LogLine | MissingLogs | Gap]
+    first: int
+
+
+LogsItem = LogLine | MissingLogs | FailureLogs | LogBatch | Gap | Empty
+LogsReply = Empty | LogBatch
+LocalLogsItem = LogsItem
+LocalLogsReply = LogsReply
+FilteredLogsItem = LogsItem
+FilteredLogsReply = LogsReply
+PreviousLogsItem = LogsItem
+PreviousLogsReply = LogsReply
+LocalFilteredLogsItem = LogsItem
+LocalFilteredLogsReply = LogsReply
+LocalPreviousLogsItem = LogsItem
+LocalPreviousLogsReply = LogsReply
+LocalFilteredPreviousLogsItem = LogsItem
+LocalFilteredPreviousLogsReply = LogsReply

@@ -1,23 +1,218 @@
-"""The replies about deploy."""
+"""The replies to changes of a deployment, and to the questions that a deploy asks other nodes."""
 
-from typing import Any
+from typing import NotRequired, TypedDict, final
 
-DeployReply = dict[str, Any]
-RemoveReply = dict[str, Any]
-ScaleReply = dict[str, Any]
-RestartReply = dict[str, Any]
-StopReply = dict[str, Any]
-StartReply = dict[str, Any]
-RollbackReply = dict[str, Any]
-HistoryReply = dict[str, Any]
-RebalanceReply = dict[str, Any]
-RebalanceItem = dict[str, Any]
-OfferSlotsReply = dict[str, Any]
-SecretReply = dict[str, Any]
-CheckAddressesReply = dict[str, Any]
-CheckReplicationReply = dict[str, Any]
-MeasureDataReply = dict[str, Any]
-SearchPathsReply = dict[str, Any]
-SearchProjectReply = dict[str, Any]
-LayerFilesReply = dict[str, Any]
-SearchDataReply = dict[str, Any]
+from gary.protocol.replies.common import Fields, Progress
+from gary.protocol.replies.images import MovedTag, PinnedImage
+
+
+class ChangeRow(TypedDict):
+    """``service`` is empty for a change to the whole application."""
+
+    service: str
+    action: str
+    detail: str
+
+
+class HostLossRow(TypedDict):
+    """What the loss of its host does to a stateful service. The CLI adds ``now`` if it is worse off at present."""
+
+    service: str
+    outcome: str
+    lacks: NotRequired[str]
+    now: NotRequired[str | None]
+
+
+class EarlierOutcomes(TypedDict):
+    """The services that failed over, or changed their address, with the previous spec."""
+
+    fails_over: list[str]
+    address_changes: list[str]
+
+
+class ComposeData(TypedDict):
+    target: str
+    source: str
+
+
+class LeftFiles(TypedDict):
+    count: int
+    paths: list[str]
+
+
+class ComposeContainer(TypedDict):
+    """``slot`` is None if no replica replaces the container."""
+
+    name: str
+    service: str
+    slot: str | None
+    image_id: str
+    is_running: bool
+    data: list[ComposeData]
+    left_files: NotRequired[LeftFiles]
+
+
+class TakeOverFields(TypedDict):
+    """``containers`` are in the order in which they stop."""
+
+    node: str
+    node_name: str
+    directory: str
+    containers: list[ComposeContainer]
+
+
+class DeployDetails(TypedDict, total=False):
+    """The fields of a ``DeployReply`` that depend on the command."""
+
+    # In a rollback
+    to_generation: int
+    from_stamp: str
+    old_secrets: list[str]
+    # If the deployment existed
+    replicas_before: dict[str, int]
+    stamp: str
+    # The relative bind mounts that need no upload
+    seeds_needless: list[str]
+    host_paths: list[str]
+    # If the command can change how data is replicated
+    host_loss: list[HostLossRow]
+    address_changes: list[str]
+    before: EarlierOutcomes
+    stops_failing_over: list[str]
+    # With ``take_over``. It is None if there is nothing left to take over.
+    take_over: TakeOverFields | None
+    # Gary 0.17 postpones a deploy until these nodes are upgraded.
+    waits_for: list[str]
+    needs: list[str]
+    # Added by the client
+    images: list[PinnedImage]
+    moved_tags: list[MovedTag]
+    has_large_files: bool
+
+
+@final
+class DeployReply(DeployDetails):
+    """The plan of any command that makes a new generation. ``durable_on`` is empty if nothing was stored."""
+
+    name: str
+    id: str
+    generation: int
+    created: bool
+    changes: list[ChangeRow]
+    notes: list[str]
+    warnings: list[str]
+    with_new_mounts: list[str]
+    durable_on: list[str]
+    without_network: list[str]
+
+
+ScaleReply = DeployReply
+RestartReply = DeployReply
+StopReply = DeployReply
+StartReply = DeployReply
+RollbackReply = DeployReply
+
+
+class KeptData(TypedDict):
+    node_name: str
+    names: list[str]
+
+
+class RemoveReply(TypedDict):
+    removed: str
+    has_replicated_data: bool
+    data_hosts: list[str]
+    kept_data: list[KeptData]
+
+
+class GenerationOrigin(TypedDict):
+    """``action`` is None if an older version of Gary has not recorded it."""
+
+    at: float
+    action: str | None
+    host: str
+    operator: str | None
+    changes: list[ChangeRow]
+
+
+class GenerationRow(GenerationOrigin):
+    generation: int
+    stamp: str
+    current: bool
+    outcome: str
+    can_roll_back: bool
+
+
+class HistoryReply(TypedDict):
+    name: str
+    generations: list[GenerationRow]
+
+
+class ViolationRow(TypedDict):
+    """A replica on a node that does not satisfy its constraints."""
+
+    slot: str
+    node: str
+    node_name: str
+    reason: str
+    stateful: bool
+
+
+MovedSlot = TypedDict("MovedSlot", {"slot": str, "from": str, "to": str, "reason": str})
+UnmovedSlot = TypedDict("UnmovedSlot", {"slot": str, "from": str, "reason": str})
+
+
+@final
+class RebalanceReply(TypedDict):
+    """Only a dry run has ``truncated``."""
+
+    name: str
+    dry_run: bool
+    moves: list[MovedSlot]
+    failed: list[UnmovedSlot]
+    violations: list[ViolationRow]
+    truncated: NotRequired[bool]
+
+
+RebalanceItem = Progress
+
+
+class OfferSlotsReply(TypedDict, total=False):
+    is_stateful: bool
+    is_gone: bool
+
+
+class SecretReply(TypedDict):
+    origin: str
+
+
+class CheckAddressesReply(TypedDict):
+    used: str
+
+
+class CheckReplicationReply(TypedDict):
+    problems: list[str]
+
+
+class MeasureDataReply(TypedDict):
+    size_bytes: int
+
+
+class SearchPathsReply(TypedDict):
+    """Each list has an entry for each path of the request, in the same order."""
+
+    imprints: list[str]
+    lacking: list[bool]
+    former: list[str]
+    used: list[bool]
+    shared: list[str]
+
+
+class LayerFilesReply(TypedDict):
+    """The ``LayerFiles`` of each container, by its ID."""
+
+    containers: dict[str, Fields]
+
+
+SearchProjectReply = Fields
+SearchDataReply = Fields

@@ -1,5 +1,19 @@
-"""The replies about networks."""
+"""The reply about a shared network."""
 
-from typing import Any
+from typing import TypedDict
 
-NetworkReply = dict[str, Any]
+
+class AttachedService(TypedDict):
+    application: str
+    service: str
+    aliases: list[str]
+
+
+class NetworkReply(TypedDict):
+    """``key`` lets a spec join the network. ``domains`` has the applications that use each domain."""
+
+    name: str
+    key: str
+    services: list[AttachedService]
+    has_proxy: bool
+    domains: dict[str, list[str]]

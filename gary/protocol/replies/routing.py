@@ -1,6 +1,6 @@
 """The replies with which a client finds the nodes of a deployment, and reaches them through the local agent."""
 
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict, final
 
 
 class Holder(TypedDict):
@@ -24,14 +24,37 @@ class Location(TypedDict):
     removed: NotRequired[bool]
 
 
+class StoppingService(TypedDict):
+    """``waits_for``: the dependent services that stop first."""
+
+    service: str
+    waits_for: list[str]
+
+
+class HoldersReply(Location):
+    """``removal`` has the services that still have containers, if the deployment is ``here`` and removed."""
+
+    here: bool
+    removal: NotRequired[list[StoppingService]]
+
+
 class HelloReply(TypedDict):
     name: str
     watchword: bytes
     drill_of: NotRequired[str]
 
 
-HoldersReply = dict[str, Any]
-RelayReply = dict[str, Any]
-RelayItem = dict[str, Any]
-SignedCommandReply = dict[str, Any]
-SignedCommandItem = dict[str, Any]
+@final
+class RelayReply(TypedDict):
+    """An encrypted item in base64."""
+
+    sealed: str
+
+
+@final
+class SignedCommandReply(TypedDict):
+    sealed: bytes
+
+
+RelayItem = RelayReply
+SignedCommandItem = SignedCommandReply

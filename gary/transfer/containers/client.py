@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
-from gary.model.errors import CommandError, ErrorCode
 from gary.transfer.base import CONTAINER_KEY, Ticket
 from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.protocol import begin
 from gary.transfer.tunnel import TUNNEL_S, open_tunnel
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import ContainerPlace
+    from gary.protocol.replies.images import TicketFields
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +29,9 @@ class Target:
     name: str
 
     @staticmethod
-    def from_answer(socket_path: Path, answer: Mapping[str, Any]) -> Target:
-        """Read an agent's reply with a ticket. Raises ``CommandError``."""
-        match answer:
-            case {"node": str(node), "port": int(port), "certificate": str(certificate), "secret": str(secret)}:
-                name = f"{answer.get('slot')} on {answer.get('node_name')}"
-                return Target(socket_path, node, Ticket(port, certificate, secret), name)
-        raise CommandError(ErrorCode.INTERNAL, "the agent's response has no ticket for the container")
+    def of(socket_path: Path, place: ContainerPlace, given: TicketFields) -> Target:
+        ticket = Ticket(given["port"], given["certificate"], given["secret"])
+        return Target(socket_path, place["node"], ticket, f"{place['slot']} on {place['node_name']}")
 
     @contextmanager
     def connect(self) -> Iterator[Channel]:

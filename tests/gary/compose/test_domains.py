@@ -14,7 +14,7 @@ from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.spec import Network
 from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in
-from gary.spec.name_clashes import clash_warnings
+from gary.spec.name_clashes import AttachedService, clash_warnings
 from gary.spec.routing_labels import label_remarks
 
 PORT = "traefik.http.services.gary_shop_example_com.loadbalancer.server.port"
@@ -118,7 +118,7 @@ def test_an_address_must_be_an_ip_address():
 @pytest.mark.parametrize(("gary", "warnings"), [({"domain": "shop.example.com"}, 0), ({}, 1)])
 def test_two_sites_may_both_call_their_service_web_without_a_warning(gary, warnings):
     spec = parse(gary, {"networks": {"proxy": {"external": True}}}, networks=["proxy"])
-    blog = {"application": "blog", "service": "web", "aliases": []}
+    blog = AttachedService("blog", "web", frozenset({"web"}))
     assert len(clash_warnings(spec, {"proxy": [blog]})) == warnings
 
 

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import base64
 import binascii
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.core.commands.access.lost_access import node_expelled, this_node_expelled
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.messaging.rpc import WINDOW
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.routing import RelayReply, SignedCommandReply
 
-async def relay(here: CommandedNode, command: Command) -> Json:
+
+async def relay(here: CommandedNode, command: Command[RelayReply]) -> RelayReply:
     """Forward an encrypted command to its target node, and pass the encrypted reply back to the client."""
     responder, node = command.responder, command["node"]
     if here.is_expelled:
@@ -24,9 +29,9 @@ async def relay(here: CommandedNode, command: Command) -> Json:
         raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which nodes are reachable")
     name, arguments = here.cluster.display_name(node), {"envelope": _envelope(command["envelope"])}
 
-    def pass_on(item: Json) -> None:
+    def pass_on(item: SignedCommandReply | Gap) -> None:
         if encoded := _encoded(item):
-            responder.item(encoded)
+            command.send(encoded)
 
     try:
         last = await here.tasks.stream(
@@ -46,8 +51,8 @@ async def relay(here: CommandedNode, command: Command) -> Json:
     return encoded
 
 
-def _encoded(item: Json) -> Json:
-    return {"sealed": base64.b64encode(sealed).decode()} if isinstance(sealed := item.get("sealed"), bytes) else {}
+def _encoded(item: SignedCommandReply | Gap) -> RelayReply | None:
+    return {"sealed": base64.b64encode(sealed).decode()} if isinstance(sealed := item.get("sealed"), bytes) else None
 
 
 def _envelope(given: str) -> bytes:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary import spec as specs
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held, to_deploy
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -22,12 +23,15 @@ from gary.spec import Spec, SpecError
 from gary.spec.external import PREFIX, external_files
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import SecretReply
+
 LOOK_AGAIN_S = 0.1
 LOOKS_PER_ASK = 10
 LOOKS_MAX = 80
 
 
-async def secret(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def secret(here: CommandedNode, command: Command, deployment: Deployment) -> SecretReply:
     """Reply with the origin that a spec needs to use this secret. Any operator of the secret may use it."""
     if deployment.state.value is None:
         message = f"{deployment.name!r} is not a secret"

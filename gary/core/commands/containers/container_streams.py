@@ -6,7 +6,7 @@ another member after an error without running a command twice.
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
@@ -27,6 +27,9 @@ from gary.spec import RuntimeName
 from gary.text.shell_commands import shell_command
 from gary.transfer.base import StreamKind
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import ContainerTicketReply
+
 _ACTIONS = {
     StreamKind.EXEC: "ran a command in",
     StreamKind.COPY: "copied files to or from",
@@ -34,7 +37,7 @@ _ACTIONS = {
 }
 
 
-async def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> ContainerTicketReply:
     """Reply with a ticket for the replica ``slot``, or for the first one if ``slot`` is only a service."""
     check_is_application(deployment)
     kind, promise = _kind(command), find_replica(here, deployment, command["slot"])
@@ -51,7 +54,7 @@ def forwarded_owner(command: Command) -> TicketOwner:
     return TicketOwner(command.asker, b"")
 
 
-async def offer(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def offer(here: CommandedNode, command: Command, deployment: Deployment) -> ContainerTicketReply:
     """Reply with a ticket for one stream to a local container, and log who got it."""
     slot, kind, is_privileged, owner = command["slot"], _kind(command), command["privileged"], forwarded_owner(command)
     await wait_for_first_listing(here)
@@ -72,7 +75,7 @@ async def offer(here: CommandedNode, command: Command, deployment: Deployment) -
     here.events.tell(
         kind.value, f"{describe_owner(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot
     )
-    return {**asdict(ticket), "node": here.node, "node_name": name, "slot": slot}
+    return {**ticket.to_json(), "node": here.node, "node_name": name, "slot": slot}
 
 
 def running_container(here: CommandedNode, deployment: Deployment, slot: Slot) -> Container:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from math import inf
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -12,6 +13,9 @@ from gary.core.deployments.deployment import Deployment
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Slot, index_of, service_of
 from gary.runtime.base import LogWindow, format_timestamp
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import Dated
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +31,7 @@ class LogSelection:
     def includes(self, slot: Slot) -> bool:
         return self.service in ("", service_of(slot)) and self.index in ("", index_of(slot))
 
-    def timestamp(self, at_ns: int) -> Json:
+    def timestamp(self, at_ns: int) -> Dated:
         """Return the field that dates a line, if it was asked for and the time is known."""
         return {"timestamp": format_timestamp(at_ns)} if self.has_timestamps and at_ns else {}
 

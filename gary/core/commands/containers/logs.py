@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.containers import previous_logs
 from gary.core.commands.containers.log_selection import LogSelection, resolved_selection, selection_of
 from gary.core.commands.containers.one_off_names import nodes_with
@@ -25,6 +25,10 @@ from gary.protocol import operations as ops
 from gary.runtime.base import Container, ContainerState
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.containers import LogLine, LogsItem, LogsReply, MissingLogs
+
 LINE_SIZE_BYTES_MAX = 65536
 """Longer log lines are split into several lines."""
 POLL_S = 1.0
@@ -33,7 +37,7 @@ BATCH_WAIT_S = 0.02
 """How long a line waits for more lines before its batch is sent."""
 
 
-async def logs(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def logs(here: CommandedNode, command: Command[LogsItem], deployment: Deployment) -> LogsReply:
     """Send the lines of all nodes. If lines cannot be filtered by time, an ``unavailable`` item takes their place."""
     if command["previous"]:
         return await previous_logs.of_all(here, command, deployment)
@@ -48,7 +52,7 @@ async def logs(here: CommandedNode, command: Command, deployment: Deployment) ->
     return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=True)
 
 
-async def local_logs(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def local_logs(here: CommandedNode, command: Command[LogsItem], deployment: Deployment) -> LogsReply:
     """Stream the logs of this node's containers to another member of the deployment."""
     selection = selection_of(command)
     if command["follow"] or selection.window.is_limited:  # The engine may search a long log for a while.
@@ -78,7 +82,7 @@ class _LogSession:
             self._packer = Packer()
             self.responder.item(self._packer.take())  # This keeps the request from timing out if the engine is slow.
 
-    async def run(self, *, is_everywhere: bool) -> Json:
+    async def run(self, *, is_everywhere: bool) -> LogsReply:
         here = self.here
         await wait_for_first_listing(here)
         try:
@@ -98,13 +102,13 @@ class _LogSession:
             for source in self._sources.values():
                 source.cancel()
             self._flush()
-        return {} if self._packer is None else dict(self._packer.take())
+        return {} if self._packer is None else self._packer.take()
 
     def _forget_ended(self) -> None:
         for key in [key for key, source in self._sources.items() if source.is_done]:
             self._sources.pop(key).result()
 
-    def put(self, item: Json) -> None:
+    def put(self, item: LogLine | MissingLogs | Gap) -> None:
         if self._packer is None:
             self.responder.item(item)
             return
@@ -184,15 +188,20 @@ class _LogSession:
         """Return how many items one member may send now, so that none sends faster than the client reads."""
         return 0 if self.responder.is_full else max(1, WINDOW // max(1, self._asked))
 
-    def _put_from(self, node: NodeId, item: Mapping[str, Any]) -> None:
+    def _put_from(self, node: NodeId, item: LogsItem) -> None:
         """Pass on a log line that another node sent, unless it is malformed."""
         self._missed.discard(node)
-        content = ("unavailable",) if "unavailable" in item else ("stream", "line", *item.keys() & {"timestamp"})
-        line = {key: item.get(key) for key in ("slot", "node_name", *content)}
-        if isinstance(item.get("lost"), int):
-            self.put({"lost": item["lost"]})
-        elif all(isinstance(text, str) for text in line.values()):
-            self.put(line)
+        if isinstance(lost := item.get("lost"), int):
+            self.put({"lost": lost})
+            return
+        match item.get("slot"), item.get("node_name"), item.get("unavailable"), item.get("stream"), item.get("line"):
+            case str(slot), str(name), str(cause), _, _:
+                self.put({"slot": slot, "node_name": name, "unavailable": cause})
+            case str(slot), str(name), None, str(stream), str(text):
+                line: LogLine = {"slot": slot, "node_name": name, "stream": stream, "line": text}
+                if isinstance(timestamp := item.get("timestamp"), str):
+                    line["timestamp"] = timestamp
+                self.put(line)
 
     def _report_missing(self, node: NodeId) -> None:
         """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage."""
@@ -228,7 +237,7 @@ class _ContainerOutput(Future[None]):
 
     def __init__(self, session: _LogSession, number: int, slot: Slot) -> None:
         super().__init__(partial(self._stop_reading, number))
-        self._session, self._place = session, {"slot": slot, "node_name": session.here.settings.name}
+        self._session, self._slot, self._node_name = session, slot, session.here.settings.name
         self._unfinished: dict[str, tuple[bytes, int]] = {}
         """The unfinished last line of stdout and of stderr, with the time of its last chunk."""
 
@@ -243,7 +252,7 @@ class _ContainerOutput(Future[None]):
             self.set()
         elif self._session.selection.window.is_limited and not at_ns:
             reason = chunk[1].decode(errors="replace").strip().removeprefix("gary: ")
-            self._session.put({**self._place, "unavailable": reason})
+            self._session.put({"slot": self._slot, "node_name": self._node_name, "unavailable": reason})
         else:
             name, data = chunk
             *lines, rest = (self._unfinished.get(name, (b"",))[0] + data).split(b"\n")
@@ -256,9 +265,8 @@ class _ContainerOutput(Future[None]):
     def _put(self, name: str, lines: Iterable[bytes], at_ns: int) -> None:
         time = self._session.selection.timestamp(at_ns)
         for line in lines:
-            self._session.put(
-                {**self._place, "stream": name, "line": line.decode(errors="replace").rstrip("\r"), **time}
-            )
+            text = line.decode(errors="replace").rstrip("\r")
+            self._session.put({"slot": self._slot, "node_name": self._node_name, "stream": name, "line": text, **time})
 
     def _stop_reading(self, number: int) -> None:
         del self._session.here.log_readers[number]

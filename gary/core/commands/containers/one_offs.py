@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import zlib
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.commands.access.secrets import with_external_secrets
-from gary.core.commands.command import Command, Json, save
+from gary.core.commands.command import Command, save
 from gary.core.commands.containers.container_streams import describe_owner, forwarded_owner
 from gary.core.commands.containers.one_off_names import nodes_with
 from gary.core.commands.containers.one_off_requests import OneOffRequest, read_request, with_overrides
@@ -36,6 +37,11 @@ from gary.protocol import operations as ops
 from gary.spec import to_json
 from gary.transfer.base import StreamKind, Ticket
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Empty
+    from gary.protocol.replies.containers import EndRunReply, RunItem
+    from gary.protocol.replies.images import ResolveItem, ResolveReply
+
 RUNS_MAX = 32
 """The most one-off containers of one deployment on one node."""
 REPEAT_S = 2.0
@@ -43,14 +49,14 @@ FIRST_ITEM_TIMEOUT_S = 10.0
 _ID_SIZE_BYTES = 16
 
 
-async def start(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def start(here: CommandedNode, command: Command, deployment: Deployment) -> Empty:
     if not is_peer(deployment, command["node"]):
         raise CommandError(ErrorCode.BAD_REQUEST, "invalid argument 'node': expected the ID of a member")
     hint = "check whether the command has run before you try again"
     return await forward(here, deployment, command["node"], ops.START_RUN, dict(command.arguments), hint)
 
 
-async def end(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def end(here: CommandedNode, command: Command, deployment: Deployment) -> EndRunReply:
     """Stop the detached container ``name``, on whichever member has it."""
     node, *others = await nodes_with(here, deployment, command["name"])
     if others:
@@ -59,7 +65,7 @@ async def end(here: CommandedNode, command: Command, deployment: Deployment) -> 
     return await forward(here, deployment, node, ops.END_RUN, {"name": command["name"]}, "see 'gary status'")
 
 
-async def pin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def pin(here: CommandedNode, command: Command[ResolveItem], deployment: Deployment) -> ResolveReply:
     return await resolve(here, replace(command, arguments={**command.arguments, "replace": True}), deployment)
 
 
@@ -67,7 +73,7 @@ class OneOffs:
     def __init__(self) -> None:
         self._sessions: dict[str, _Session] = {}
 
-    async def route(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    async def route(self, here: CommandedNode, command: Command, deployment: Deployment) -> Empty | ResolveReply:
         """Pass ``run`` or ``resolve_run`` on to the node that must run the container."""
         node, responder = (await read_request(here, command, deployment)).node, command.responder
         name = here.cluster.display_name(node)
@@ -85,7 +91,7 @@ class OneOffs:
             message = f"lost contact with {name}: {error.message.replace(node, name)}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "check 'gary nodes'") from error
 
-    async def run(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    async def run(self, here: CommandedNode, command: Command[RunItem], deployment: Deployment) -> Empty:
         """Create the container on this node, and report its status until it is gone or the client leaves."""
         command.responder.item({})
         if command["spec"] is not None:
@@ -113,7 +119,7 @@ class OneOffs:
         message = f"the one-off container on {here.settings.name} has failed: {session.run.reason}"
         raise CommandError(ErrorCode.CONFLICT, message)
 
-    async def start(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    async def start(self, here: CommandedNode, command: Command, deployment: Deployment) -> Empty:
         session = self._sessions.get(command["id"])
         if session is None or session.deployment is not deployment:
             raise CommandError(ErrorCode.CONFLICT, "the one-off container no longer exists", "run the command again")
@@ -124,7 +130,7 @@ class OneOffs:
             here.evaluate(deployment.id)
         return {}
 
-    async def end(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    async def end(self, here: CommandedNode, command: Command, deployment: Deployment) -> EndRunReply:
         for session in self._sessions.values():
             if session.is_detached and (session.deployment, session.run.plan.service.name) == (
                 deployment,
@@ -139,14 +145,16 @@ class OneOffs:
 class _Session:
     """A ``run`` command on the node of its container. ``id`` is a secret that only the command's client knows."""
 
-    def __init__(self, here: CommandedNode, command: Command, deployment: Deployment, request: OneOffRequest) -> None:
+    def __init__(
+        self, here: CommandedNode, command: Command[RunItem], deployment: Deployment, request: OneOffRequest
+    ) -> None:
         service, place, first = as_one_off(with_overrides(request.service, command)), request.place, 1
         self.is_detached, self.is_started, self.is_finished = command["detach"], False, False
         if self.is_detached:  # Its name must tell it from the containers of other nodes, and its output must be kept.
             service = replace(service, log_driver=request.service.log_driver, log_options=request.service.log_options)
             first = 100 * (100 + zlib.crc32(here.node.encode()) % 899)
         self.id, self.owner, self.deployment = here.random_hex(_ID_SIZE_BYTES), forwarded_owner(command), deployment
-        self._here, self._responder, self._changed = here, command.responder, Future[None]()
+        self._here, self._command, self._changed = here, command, Future[None]()
         plan = OneOffPlan(service, request.networks, place.data_slots, place.network_owner)
         self.run = deployment.local_slots.one_offs.begin(deployment.state, plan, lambda run: self._changed.set(), first)
         here.supply.look_soon(deployment.id)
@@ -206,14 +214,21 @@ class _Session:
 
     def _send_status(self, ticket: Ticket | None) -> None:
         here, run = self._here, self.run
-        status: Json = {"id": self.id, "node": here.node, "node_name": here.settings.name, "slot": run.slot}
-        status |= {"stage": run.stage.value, "reason": run.reason, "detached": self.is_detached}
+        status: RunItem = {
+            "id": self.id,
+            "node": here.node,
+            "node_name": here.settings.name,
+            "slot": run.slot,
+            "stage": run.stage.value,
+            "reason": run.reason,
+            "detached": self.is_detached,
+        }
         if run.stage is OneOffStage.CREATED and ticket is not None:
-            status["ticket"] = asdict(ticket)
+            status["ticket"] = ticket.to_json()
         if run.stage is OneOffStage.EXITED and run.container is not None:
             status["exit_code"] = run.container.exit_code
-        if not self._responder.is_full:
-            self._responder.item(status)
+        if not self._command.responder.is_full:
+            self._command.send(status)
 
     def tell(self, message: str) -> None:
         self._here.events.tell("run", message, deployment=self.deployment.name, slot=self.run.slot)

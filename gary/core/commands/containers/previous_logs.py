@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.containers.log_selection import (
     LogSelection,
     resolved_selection,
@@ -14,7 +14,6 @@ from gary.core.commands.containers.log_selection import (
 )
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import read_items
-from gary.core.commands.replies import status_json
 from gary.core.containers.failure_logs import LINES_MAX, Failure
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import MemberRole, PromiseState, State
@@ -22,13 +21,15 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, service_of, slot_order
 from gary.protocol import operations as ops
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import FailureLogs, LogsItem, LogsReply, MissingLogs, SavedLine
+    from gary.protocol.replies.reports import FailureSummary
+
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
-_LINE: Json = {"stream": str, "line": str, "timestamp": str}
-_ITEM: Json = {**status_json.FAILURE, "node_name": str, "lines": [_LINE], "timestamp": str, "unavailable": str}
 
 
-def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
+def unresolved(here: CommandedNode, deployment: Deployment) -> list[FailureSummary]:
     """Summarize the container failures on this node that explain an unhealthy replica, a rollback or a failed claim."""
     state = deployment.state
     found = [entry for entry in _saved_failures(here, deployment) if _is_unresolved(state, here.node, *entry)]
@@ -59,20 +60,16 @@ def _saved_failures(here: CommandedNode, deployment: Deployment) -> Iterator[tup
     return (entry for entry in here.failures.of(deployment.id) if entry[1].generation.partition(".")[0] in instances)
 
 
-def _summary(state: State, slot: Slot, failure: Failure) -> Json:
-    generation = next(
-        (candidate for candidate in (*state.specs, *state.superseded) if str(candidate) == failure.generation), None
-    )
-    return {
-        "slot": slot,
-        **({} if generation is None else {"generation": state.number(generation)}),
-        "at": failure.at_s,
-        "reason": failure.reason,
-        "check_output": failure.check_output,
-    }
+def _summary(state: State, slot: Slot, failure: Failure) -> FailureSummary:
+    at_s, reason, output = failure.at_s, failure.reason, failure.check_output
+    for generation in (*state.specs, *state.superseded):
+        if str(generation) == failure.generation:
+            number = state.number(generation)
+            return {"slot": slot, "generation": number, "at": at_s, "reason": reason, "check_output": output}
+    return {"slot": slot, "at": at_s, "reason": reason, "check_output": output}
 
 
-async def of_all(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def of_all(here: CommandedNode, command: Command[LogsItem], deployment: Deployment) -> LogsReply:
     """Send one item per failed container, and an ``unavailable`` item for each member that cannot report."""
     if command["follow"]:
         message = "cannot follow previous logs: they no longer change"
@@ -80,18 +77,20 @@ async def of_all(here: CommandedNode, command: Command, deployment: Deployment) 
     state, selection = deployment.state, resolved_selection(here, command, deployment, may_be_gone=True)
     operation = ops.LOCAL_FILTERED_PREVIOUS_LOGS if selection.window.is_limited else ops.LOCAL_PREVIOUS_LOGS
 
-    def send(item: Mapping[str, Any]) -> None:
-        if valid := status_json.validate_report(item, {**_ITEM, "lost": int}):
-            command.responder.item(valid)
+    def pass_on(item: LogsItem) -> None:
+        if isinstance(lost := item.get("lost"), int):
+            command.send({"lost": lost})
+        elif valid := _checked(item):
+            command.send(valid)
 
     async def read(node: NodeId) -> None:
         reason = "the node is not responding"
         if node in here.cluster.alive:
             with suppress(CommandError):
                 return await read_items(
-                    here, node, operation, {**selection.arguments(), "deployment": deployment.id}, send
+                    here, node, operation, {**selection.arguments(), "deployment": deployment.id}, pass_on
                 )
-        return send({"node_name": here.cluster.display_name(node), "unavailable": reason})
+        return command.send({"node_name": here.cluster.display_name(node), "unavailable": reason})
 
     _send_own(here, command, deployment, selection)
     members = sorted(
@@ -101,18 +100,29 @@ async def of_all(here: CommandedNode, command: Command, deployment: Deployment) 
     return {}
 
 
-async def own(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+def _checked(item: object) -> FailureLogs | MissingLogs | None:
+    from gary.protocol.reading import read_or_none
+    from gary.protocol.replies.containers import FailureLogs, MissingLogs
+
+    return read_or_none(FailureLogs, item) or read_or_none(MissingLogs, item)
+
+
+async def own(here: CommandedNode, command: Command[LogsItem], deployment: Deployment) -> LogsReply:
     _send_own(here, command, deployment, selection_of(command))
     return {}
 
 
-def _send_own(here: CommandedNode, command: Command, deployment: Deployment, selection: LogSelection) -> None:
+def _send_own(here: CommandedNode, command: Command[LogsItem], deployment: Deployment, selection: LogSelection) -> None:
     for slot, failure in sorted(_saved_failures(here, deployment), key=lambda entry: slot_order(entry[0])):
-        if selection.includes(slot) and (item := _selected(deployment.state, slot, failure, selection)):
-            command.responder.item({**item, "node_name": here.settings.name})
+        if selection.includes(slot) and (
+            item := _selected(deployment.state, here.settings.name, slot, failure, selection)
+        ):
+            command.send(item)
 
 
-def _selected(state: State, slot: Slot, failure: Failure, selection: LogSelection) -> Json | None:
+def _selected(
+    state: State, node_name: str, slot: Slot, failure: Failure, selection: LogSelection
+) -> FailureLogs | MissingLogs | None:
     """Return the item for a failure, with the selected lines. Return None if all of it is outside the window.
 
     The output of a health check counts as written at the time of the failure.
@@ -120,14 +130,16 @@ def _selected(state: State, slot: Slot, failure: Failure, selection: LogSelectio
     window, timed, failed_ns = selection.window, failure.timed_lines(), int(failure.at_s * 10**9)
     if window.is_limited and not all(at_ns for _, at_ns in timed):
         reason = f"the lines of {slot} were saved without their times"
-        return {"slot": slot, "unavailable": reason} if window.since_s <= failure.at_s else None
+        return {"slot": slot, "unavailable": reason, "node_name": node_name} if window.since_s <= failure.at_s else None
     timed = [(line, at_ns) for line, at_ns in timed if window.includes(at_ns)]
-    item = {**_summary(state, slot, failure), **selection.timestamp(failed_ns)}
+    summary = _summary(state, slot, failure)
     if not window.includes(failed_ns):
         if not timed:
             return None
-        item["check_output"] = ""
+        summary["check_output"] = ""
     count = LINES_MAX if selection.tail is None else selection.tail
     last = timed[-count:] if count > 0 else []
-    lines = [{"stream": name, "line": text, **selection.timestamp(at_ns)} for (name, text), at_ns in last]
-    return {**item, "lines": lines}
+    lines: list[SavedLine] = [
+        {"stream": name, "line": text, **selection.timestamp(at_ns)} for (name, text), at_ns in last
+    ]
+    return {**summary, **selection.timestamp(failed_ns), "lines": lines, "node_name": node_name}

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
 from gary.core.deployments.documents.state import State
@@ -21,6 +21,9 @@ from gary.model.identity import DeploymentId
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.floating_addresses import ip_of, is_in_subnets
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import CheckAddressesReply
 
 ASKED_MAX: Final = 64
 _SALT_SIZE_BYTES: Final = 16
@@ -52,7 +55,7 @@ async def check_addresses(here: CommandedNode, id: DeploymentId, spec: Spec) -> 
             raise _refusal(address, reason)
 
 
-async def answer_check(here: CommandedNode, command: Command) -> Json:
+async def answer_check(here: CommandedNode, command: Command) -> CheckAddressesReply:
     """Tell another node one of its hashes that belongs to an address of an application on this node, if any does."""
     digests, salt = command["digests"], command["salt"]
     own = (_digest(salt, address) for address in _used_by_others(here, command["except"]))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import permutations
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
@@ -26,8 +26,11 @@ from gary.model.identity import Generation, NodeId, Slot, index_of, service_of
 from gary.spec import Spec, sources
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
-def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: Json) -> set[str]:
+
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: DeployReply) -> set[str]:
     """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt.
 
     Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.

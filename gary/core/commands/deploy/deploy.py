@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.commands.access.secrets import with_external_secrets
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.earlier_specs import with_carried_over
 from gary.core.commands.deploy.generations import create, update
@@ -26,13 +27,16 @@ from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.hostnames import stated_hostnames, without_hostnames
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
-async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+
+async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> DeployReply:
     """Create or update a deployment. An operator can only update the one for which its key is ``granted``."""
     return await deploy_spec(here, command, parse_spec(command, granted), granted)
 
 
-async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted: Deployment | None) -> Json:
+async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted: Deployment | None) -> DeployReply:
     """Deploy the parsed ``spec`` of a deploy or a restore."""
     if spec.value is not None:  # A secret has no services that could tell it from another deployment.
         command = replace(command, arguments={**command.arguments, "replace": True})
@@ -65,7 +69,7 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         await check_deploy_may_create_data(here, command, spec)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
 
-    async def store(command: Command) -> tuple[Spec, Json]:
+    async def store(command: Command) -> tuple[Spec, DeployReply]:
         deployment = still_to_deploy(here, spec.name, granted)
         if deployment is not None and deployment.state.drill:
             raise CommandError(ErrorCode.NAME_TAKEN, f"the name {spec.name!r} was just taken by a drill")
@@ -82,12 +86,14 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
     spec, answer = await store(command)
     answer["warnings"] += size_warnings
     if command.has_flag("take_over"):
-        answer = {**answer, "take_over": take_over and take_over.to_json()}
+        answer["take_over"] = None if take_over is None else take_over.to_json()
     if answer["created"] and spec.backup is not None and not is_restore:
         from gary.core.commands.deploy.backup_check import backup_warnings
 
         answer["warnings"] += await backup_warnings(here, spec.name, spec.backup)
-    return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
+    if not is_restore:
+        answer["warnings"] += await host_warnings(here, spec, id)
+    return answer
 
 
 def _drill_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.replication_check import newly_replicated
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -21,6 +21,9 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.protocol import operations as ops
 from gary.spec import Service, Spec
 from gary.volumes.replication.snapshots import HEADROOM_BYTES, ample_bytes
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import MeasureDataReply
 
 MEASURE_WAIT_S: Final = 10.0
 
@@ -57,7 +60,7 @@ async def _size_on(here: CommandedNode, deployment: Deployment, node: NodeId, sl
     return size_bytes if isinstance(size_bytes, int) and size_bytes >= 0 else "its response is invalid"
 
 
-async def measure(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def measure(here: CommandedNode, command: Command, deployment: Deployment) -> MeasureDataReply:
     """Tell a member how much data some slots have on this host."""
     slots, state = command["slots"], deployment.state
     if not all(slot in state.replicas for slot in slots):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.access.trust.credentials import Credential
 from gary.core.commands.access.grants import parse_credential
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.disk_estimate import disk_notes
 from gary.core.commands.deploy.given_spec import permitted
@@ -38,6 +38,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
+    from gary.protocol.replies.deploy import DeployDetails, DeployReply
 
 DURABLE_WAIT_S = 20.0
 INSTANCE_SIZE_BYTES = 16
@@ -52,7 +53,7 @@ async def create(
     seeding: MountPlan,
     take_over: TakeOverPlan | None,
     hostnames: Mapping[Slot, str],
-) -> Json:
+) -> DeployReply:
     """Create a new deployment, with this node as its first member."""
     spec = await permitted(here, command, None, spec)
     planned = plan_change(here, command, id, None, spec, seeding, {})
@@ -114,8 +115,8 @@ def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tupl
 
 
 async def change(
-    here: CommandedNode, deployment: Deployment, spec: Spec, command: Command, rollback: Json | None = None
-) -> Json:
+    here: CommandedNode, deployment: Deployment, spec: Spec, command: Command, rollback: DeployDetails | None = None
+) -> DeployReply:
     """Save a ``spec`` that was derived from the deployment's own. ``rollback`` is added to the reply."""
     return await update(here, deployment, spec, command, MountPlan(), {}, rollback)
 
@@ -127,8 +128,8 @@ async def update(
     command: Command,
     seeding: MountPlan,
     hostnames: Mapping[Slot, str],
-    rollback: Json | None = None,
-) -> Json:
+    rollback: DeployDetails | None = None,
+) -> DeployReply:
     """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
     spec = await permitted(here, command, deployment, spec)
     state, now = deployment.state, here.clock.now
@@ -184,8 +185,8 @@ def _cause(here: CommandedNode, command: Command) -> Cause:
 
 
 async def _when_durable(
-    here: CommandedNode, deployment: Deployment, change: bytes, answer: Json, command: Command
-) -> Json:
+    here: CommandedNode, deployment: Deployment, change: bytes, answer: DeployReply, command: Command
+) -> DeployReply:
     """Return ``answer`` once enough live members have saved ``change`` to disk. Raises ``CommandError``."""
     command.responder.has_acted = True
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.node_interface import CommandedNode
@@ -17,13 +20,23 @@ from gary.model.identity import Generation
 from gary.spec import SpecError, encode
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import (
+        ChangeRow,
+        DeployDetails,
+        DeployReply,
+        GenerationOrigin,
+        GenerationRow,
+        HistoryReply,
+    )
 
-async def generations(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def generations(here: CommandedNode, command: Command, deployment: Deployment) -> HistoryReply:
     """Reply with the latest generations, newest first."""
     check_is_application(deployment)
     state = deployment.state
     every, targets = history.generations(state), history.rollback_targets(state)
-    rows = [
+    rows: list[GenerationRow] = [
         {
             "generation": state.number(generation),
             "stamp": status_json.stamp(generation),
@@ -39,21 +52,29 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
     return {"name": state.name, "generations": rows}
 
 
-def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> Json:
+def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> GenerationOrigin:
     """Return when, why and how ``generation`` came about. Older versions of Gary have left only its spec."""
     if (record := state.history.get(generation)) is not None:
-        cause, changes = record.cause, record.changes
-        origin = {"at": cause.at_s, "action": cause.action, "host": cause.host, "operator": cause.operator or None}
-    else:
-        is_known = generation in state.specs and (before is None or before in state.specs)
-        old = None if before is None else state.specs.get(before)
-        changes = history.summary(old, state.specs[generation]) if is_known else ()
-        host = here.cluster.display_name(generation.author)
-        origin = {"at": min(generation.wall_s, 2**37), "action": None, "host": host, "operator": None}
-    return {**origin, "changes": [dict(zip(("service", "action", "detail"), row, strict=True)) for row in changes]}
+        cause, rows = record.cause, _change_rows(record.changes)
+        return {
+            "at": cause.at_s,
+            "action": cause.action,
+            "host": cause.host,
+            "operator": cause.operator or None,
+            "changes": rows,
+        }
+    is_known = generation in state.specs and (before is None or before in state.specs)
+    old = None if before is None else state.specs.get(before)
+    rows = _change_rows(history.summary(old, state.specs[generation]) if is_known else ())
+    host = here.cluster.display_name(generation.author)
+    return {"at": min(generation.wall_s, 2**37), "action": None, "host": host, "operator": None, "changes": rows}
 
 
-async def rollback(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+def _change_rows(changes: Iterable[Sequence[str]]) -> list[ChangeRow]:
+    return [{"service": service, "action": action, "detail": detail} for service, action, detail in changes]
+
+
+async def rollback(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
     """Deploy an earlier generation again. With ``expected``, the current generation must have that stamp."""
     check_is_application(deployment)
     state = deployment.state
@@ -70,7 +91,7 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     except SpecError as error:
         message = f"cannot roll back {state.name}: {error}"
         raise CommandError(ErrorCode.CONFLICT, message, "deploy the earlier Compose file instead") from error
-    plan = {
+    plan: DeployDetails = {
         "to_generation": state.number(target),
         "from_stamp": stamp,
         "old_secrets": old_secrets(state.spec, spec),

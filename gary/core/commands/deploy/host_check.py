@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import ask_each
@@ -16,6 +16,9 @@ from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.replication_faults import replicated_groups
 from gary.text.printable import printable
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import CheckReplicationReply
 
 ASKED_MAX: Final = 64
 WAIT_S: Final = 3.0
@@ -33,7 +36,7 @@ async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> li
     return [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
 
 
-async def answer_check(here: CommandedNode, command: Command) -> Json:
+async def answer_check(here: CommandedNode, command: Command) -> CheckReplicationReply:
     """Tell a node why this host cannot keep replicated data."""
     return {"problems": list(await here.tasks.io(CheckReplicationHost()))}
 
@@ -53,7 +56,7 @@ def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeI
     return list(filter(could_run, nodes))[:ASKED_MAX]
 
 
-def _problems(reply: Json | CommandError) -> list[str]:
+def _problems(reply: CheckReplicationReply | CommandError) -> list[str]:
     problems = None if isinstance(reply, CommandError) else reply.get("problems")
     valid = problems[:_PROBLEMS_MAX] if isinstance(problems, list | tuple) else ()
     return [printable(problem[:_PROBLEM_LENGTH_MAX]) for problem in valid if isinstance(problem, str)]

@@ -11,28 +11,30 @@ import re
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from itertools import pairwise
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import older_version
-from gary.core.commands.volumes.mounts.project_search import reader_of
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import FindLayerFiles
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.protocol.reading import read
 from gary.runtime.other_containers import Database, LayerFiles, OtherContainer
-from gary.spec import Mode, MountType, Service, Spec, SpecError, limits
+from gary.spec import Mode, MountType, Service, Spec, SpecError
 from gary.spec.caches import is_cache
 from gary.spec.host_data import is_within
-from gary.spec.readers import list_of, map_of, text
+from gary.spec.readers import map_of
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import LayerFilesReply
 
 ANSWER_WAIT_S: Final = 25.0
 """The engine compares each container with its whole image. A client waits 30 s for a signed command."""
 SINCE: Final = (0, 18)
-_FILES: Final = reader_of(LayerFiles, paths=list_of(text(limits.WORD_MAX)), databases=list_of(reader_of(Database)))
 _REDIS_IMAGE: Final = re.compile(r".*/(?:redis|valkey)(?:-stack(?:-server)?)?")
 _REDIS_SERVER: Final = re.compile(r"(?:.*/)?(?:redis|valkey)-server")
 
@@ -50,7 +52,7 @@ async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -
     return replace(plan, left_files=found)
 
 
-async def answer(here: CommandedNode, command: Command) -> Json:
+async def answer(here: CommandedNode, command: Command) -> LayerFilesReply:
     """Like the search for a project, this is open to any node that knows the project's name."""
     if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
         raise CommandError(ErrorCode.REFUSED, f"the node declines {Access.FOREIGN_RESOURCES}")
@@ -61,7 +63,10 @@ async def answer(here: CommandedNode, command: Command) -> Json:
 async def _ask_host(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> Mapping[str, LayerFiles]:
     try:
         reply = await here.tasks.call(plan.node, ops.LAYER_FILES, {"project": spec.name}, ANSWER_WAIT_S)
-        return {id: _FILES(files, id) for id, files in map_of(reply.get("containers"), "containers").items()}
+        return {
+            id: read(LayerFiles, files, id, bounded=True)
+            for id, files in map_of(reply.get("containers"), "containers").items()
+        }
     except (CommandError, SpecError) as error:
         if isinstance(error, CommandError) and older_version(here, plan.node, error, SINCE):
             refuse(spec, f"Gary is too old on {plan.host}", "upgrade Gary there, and try again")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary import spec as specs
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy import replication_check
 from gary.core.commands.deploy import warnings as deploy_warnings
 from gary.core.commands.deploy.client_notes import client_notes
@@ -22,6 +24,9 @@ from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.drills import drill_of
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployDetails, DeployReply
+
 
 def plan_change(
     here: CommandedNode,
@@ -30,8 +35,8 @@ def plan_change(
     state: State | None,
     spec: Spec,
     seeding: MountPlan,
-    rollback: Json,
-) -> Json:
+    rollback: DeployDetails,
+) -> DeployReply:
     """Return the plan for going from ``state``, which is None for a new deployment, to ``spec``.
 
     ``generation`` is 1, and ``durable_on`` is empty. Raises ``CommandError`` if the change endangers data.
@@ -39,7 +44,7 @@ def plan_change(
     old = None if state is None else state.spec
     mounts_before = {service.name: service.mounts for service in old.services} if old else {}
     unreachable = _notes_on_unreachable_data(here, id) if old is None else ()
-    planned: Json = {
+    planned: DeployReply = {
         "name": spec.name,
         "id": id,
         "generation": 1,
@@ -67,7 +72,7 @@ def plan_change(
 
 
 def _plan_replication(
-    here: CommandedNode, state: State, spec: Spec, command: Command, planned: Json, seeding: MountPlan
+    here: CommandedNode, state: State, spec: Spec, command: Command, planned: DeployReply, seeding: MountPlan
 ) -> None:
     """Add to ``planned`` what a deploy means for the application's data. Raises ``CommandError``.
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json, save
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted
 from gary.core.commands.preconditions import check_not_expelled
@@ -13,8 +15,11 @@ from gary.core.deployments.volumes.data_places import newest_data, stored_data
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec.external import PREFIX
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import KeptData, RemoveReply
 
-async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveReply:
     name, state = deployment.name, deployment.state
     if state.value is not None and (users := len(status_json.users(state, deployment.view()))):
         message = f"cannot remove secret {name.removeprefix(PREFIX)!r}: it is in use by {counted(users, 'application')}"
@@ -32,6 +37,8 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     if state.drill is not None:
         return {"removed": name, "has_replicated_data": False, "data_hosts": [], "kept_data": []}
     homes = sorted({here.cluster.display_name(home.node) for home in stored_data(state).values()})
-    kept = [{"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()]
+    kept: list[KeptData] = [
+        {"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()
+    ]
     is_replicated = bool(replicated_slots(state))
     return {"removed": name, "has_replicated_data": is_replicated, "data_hosts": homes, "kept_data": kept}

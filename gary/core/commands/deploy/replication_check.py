@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replica_with_same_paths, replicated_slots
@@ -25,6 +25,9 @@ from gary.spec.host_data import group_name, is_within
 from gary.spec.replication_faults import replicated_groups, unfenced
 from gary.text.shell_commands import shell_command
 from gary.volumes.base import DataKind, DataMount
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import HostLossRow
 
 
 class HostLoss(StrEnum):
@@ -94,35 +97,36 @@ def _failover_services(services: Iterable[Service]) -> set[str]:
     return {service.name for service in services if service.partition is Partition.FAILOVER}
 
 
-def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collection[str]) -> list[Json]:
+def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collection[str]) -> list[HostLossRow]:
     """Return the ``HostLoss`` of each stateful service, for the deploy's response. ``waiting``: see ``Coverage``."""
     groups = {service.name: group for group in replicated_groups(spec) for service in group}
     voting = [room.node for room in rooms]
 
-    def row(service: Service) -> Json:
+    def row(service: Service) -> HostLossRow:
         if service.name in waiting or uncopied_data(groups.get(service.name, ())):
-            return {"outcome": HostLoss.WAITS.value}
+            return {"service": service.name, "outcome": HostLoss.WAITS.value}
         if is_cache(service):
-            return {"outcome": HostLoss.CACHE.value}
+            return {"service": service.name, "outcome": HostLoss.CACHE.value}
         if service.replicate is None:
-            return {"outcome": HostLoss.NOT_REPLICATED.value}
+            return {"service": service.name, "outcome": HostLoss.NOT_REPLICATED.value}
         group = groups[service.name]
         hosts = [room.node for room in rooms if all(is_suitable(each, room, is_running_there=False) for each in group)]
         if (obstacle := planned_obstacle(service.partition, hosts, voting)) is Obstacle.NO_COPY:
-            return {"outcome": HostLoss.NO_OTHER_HOST.value}
+            return {"service": service.name, "outcome": HostLoss.NO_OTHER_HOST.value}
         if obstacle is None:
-            return {"outcome": HostLoss.FAILS_OVER.value}
+            return {"service": service.name, "outcome": HostLoss.FAILS_OVER.value}
         if unfenced(group):
-            return {"outcome": HostLoss.NEEDS_PROMOTE.value, "lacks": "private_network"}
-        could_fail_over = planned_obstacle(Partition.FAILOVER, hosts, voting) is None
-        return {"outcome": HostLoss.NEEDS_PROMOTE.value} | ({} if could_fail_over else {"lacks": "third_node"})
+            return {"service": service.name, "outcome": HostLoss.NEEDS_PROMOTE.value, "lacks": "private_network"}
+        if planned_obstacle(Partition.FAILOVER, hosts, voting) is not None:
+            return {"service": service.name, "outcome": HostLoss.NEEDS_PROMOTE.value, "lacks": "third_node"}
+        return {"service": service.name, "outcome": HostLoss.NEEDS_PROMOTE.value}
 
     running = (each for each in spec.services if each.replicas)
     stateful = (each for each in running if declares_data(each) or is_cache(each) or each.name in waiting)
-    return [{"service": service.name, **row(service)} for service in stateful]
+    return list(map(row, stateful))
 
 
-def failing_over(rows: Sequence[Json]) -> list[str]:
+def failing_over(rows: Sequence[HostLossRow]) -> list[str]:
     """Return the services that fail over, according to the result of ``host_loss``."""
     return [row["service"] for row in rows if row["outcome"] == HostLoss.FAILS_OVER]
 

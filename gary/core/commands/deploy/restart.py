@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary import spec as specs
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.kept_containers import check_containers_are_kept
@@ -18,10 +20,13 @@ from gary.spec.pinning import with_restart_dependents
 from gary.spec.stops import started
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+
 MARK_SIZE_BYTES = 6
 
 
-async def restart(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def restart(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
     """Restart the containers of one service, or of all services except finished jobs, like a rolling update."""
     state = deployment.state
     assert state.spec is not None

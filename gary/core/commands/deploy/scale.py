@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary import spec as specs
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.mount_planning import _grouped
 from gary.core.commands.node_interface import CommandedNode
@@ -16,8 +18,11 @@ from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import with_groups
 from gary.spec.stops import started
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
-async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
     """As in a deploy, a service that gets several replicas leaves its group."""
     state = deployment.state
     assert state.spec is not None

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.kept_containers import check_containers_are_kept
 from gary.core.commands.node_interface import CommandedNode
@@ -18,8 +19,11 @@ from gary.protocol import operations as ops
 from gary.spec import SpecError, encode
 from gary.spec.stops import started, stopped
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
-async def stop_or_start(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def stop_or_start(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
     check_is_application(deployment)
     state, verb, names = (
         deployment.state,

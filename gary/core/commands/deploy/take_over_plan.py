@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from posixpath import normpath
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import only_read_volumes, with_mounts, with_sources
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
@@ -27,6 +26,9 @@ from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, has_initial_contents, is_system_path, written_data
 from gary.spec.limits import HOST_NAME
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import ComposeContainer, TakeOverFields
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +53,9 @@ class TakeOverPlan:
     def anonymous_volumes_of(self, slot: Slot) -> dict[str, str]:
         return anonymous_volumes(self.replaced[slot])
 
-    def to_json(self) -> Json:
+    def to_json(self) -> TakeOverFields:
         slots = {container.id: slot for slot, container in self.replaced.items()}
-        containers = [
+        containers: list[ComposeContainer] = [
             {
                 "name": each.name,
                 "service": each.service,

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.earlier_specs import with_carried_over
 from gary.core.commands.deploy.generations import update
 from gary.core.commands.deploy.given_spec import check_values_included, permitted
@@ -19,10 +20,13 @@ from gary.core.deployments.deployment import Deployment
 from gary.model.identity import Slot
 from gary.spec import Spec
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+
 
 async def deploy_to_drill(
     here: CommandedNode, command: Command, deployment: Deployment, given: Spec, hostnames: Mapping[Slot, str]
-) -> Json:
+) -> DeployReply:
     """No host is searched for data, because a drill uses only its own."""
     check_values_included(given)
     isolated, seeding = isolated_change(deployment.state, command, given), MountPlan()

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each, older_version
 from gary.core.deployments.documents.state import State
@@ -21,6 +21,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
 from gary.protocol import operations as ops
 from gary.spec import Pin, Service, Spec, pin_from_json, sources
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.images import EarlierImagesReply
 
 ANSWER_WAIT_S: Final = 5.0
 _SINCE: Final = (0, 18)
@@ -45,9 +48,9 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
                     continue  # It has recorded no images.
                 raise reply
             found += [
-                (int(since), int(turn), name, pin_from_json(json.loads(pin)))
+                (int(since), int(turn), name, pin_from_json(json.loads(str(pin))))
                 for key, pin, since, turn in reply["images"]
-                for name in names[key]
+                for name in names[str(key)]
             ]
         except (CommandError, ValueError, LookupError, TypeError) as error:
             host = here.cluster.display_name(node)
@@ -73,7 +76,7 @@ def _keys(image: str, *names: str) -> set[str]:
     return {salted_hash(image, name) for name in names}
 
 
-async def answer(here: CommandedNode, command: Command) -> Json:
+async def answer(here: CommandedNode, command: Command) -> EarlierImagesReply:
     return {
         "images": [
             [key, home.pin, home.since, home.turn]

@@ -6,8 +6,10 @@ node, which must therefore become a member.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from gary.core.client.local_artifacts import RunningImage, inspected_out
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.images.tags import ImageRequest, ResolvedImage, missing_platform_notes
 from gary.core.commands.member_engines import pin_in, rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
@@ -20,6 +22,9 @@ from gary.spec import Origin, Pin, Service, limits
 from gary.spec.pinning import has_same_image_name
 from gary.spec.readers import matching
 from gary.transfer.images.image_identity import repository_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.images import InspectedImage
 
 IDENTIFY_WAIT_S = 300.0
 """The containerd store may have to export the image to tell its identity."""
@@ -65,7 +70,7 @@ async def _identify(here: CommandedNode, service: Service, running: RunningImage
     return found
 
 
-async def identify(here: CommandedNode, command: Command) -> Json:
+async def identify(here: CommandedNode, command: Command) -> InspectedImage:
     """Reply with the pin of the image that has this ID in the engine.
 
     Any node may ask, as it could also deploy that ID. A prefix is refused, because it could be guessed.

@@ -5,8 +5,9 @@ Each name is looked up once for all the services that use it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from gary.core.commands.images.tags import (
     ImageRequest,
@@ -16,14 +17,16 @@ from gary.core.commands.images.tags import (
     registry_error,
     resolve_image,
 )
-from gary.core.commands.member_engines import Answer, ImageIoRequest, ask_engine
+from gary.core.commands.member_engines import ImageIoRequest, ImageResult, ask_engine
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.images.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.io.io_requests import IoFailure
-from gary.core.messaging.rpc import Responder
 from gary.model.identity import DeploymentId, NodeId
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.images import ResolveItem
 
 QUIET_S = 1.0
 """A request that takes less time needs no line of progress."""
@@ -43,13 +46,13 @@ class LookupContext:
     members: Sequence[NodeId]
     client_node: NodeId
     is_dry_run: bool
-    responder: Responder
+    send: Callable[[ResolveItem], None]
 
-    async def ask(self, node: NodeId, question: ImageIoRequest, progress: str = "") -> Answer:
+    async def ask(self, node: NodeId, question: ImageIoRequest, progress: str = "") -> ImageResult:
         async def tell_if_slow() -> None:
             await self.here.tasks.sleep(QUIET_S)
             if progress:
-                self.responder.item({"progress": progress})
+                self.send({"progress": progress})
 
         telling = self.here.tasks.start(tell_if_slow())
         try:
@@ -63,7 +66,7 @@ async def look_up(
 ) -> dict[str, ResolvedImage]:
     """Resolve an image tag to a digest or ID, and return each service's result. Raises ``CommandError``."""
     name, members, pulled = requests[0].service.image, context.members, set[str]()
-    first: Answer = None
+    first: ImageResult = None
     if not members or found.is_built:
         found = replace(found, can_ask=False, members={})
     elif isinstance(first := await context.ask(members[0], InspectImage(name)), IoFailure):

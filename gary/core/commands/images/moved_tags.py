@@ -6,8 +6,8 @@ The new image may be unable to open that data, and the Compose file does not sho
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.images.tags import ResolvedImage
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.retained_records import image_key
@@ -17,9 +17,12 @@ from gary.spec.caches import is_cache
 from gary.spec.host_data import is_system_path
 from gary.spec.pinning import is_same_image
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.images import MovedTag
 
-def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None) -> Json | None:
-    """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet.
+
+def moved_tag(state: State, service: Service, resolved: ResolvedImage, earlier: Pin | None) -> MovedTag | None:
+    """Return the entry of ``moved_tags`` for ``service``, if it needs one.
 
     ``earlier``: the image that wrote the data, if the service was removed or renamed since.
     """

@@ -1,20 +1,16 @@
 """Handles ``resolve``, the first step of a deploy: pins images to digests, and issues a ticket for any uploads.
 
-It does not change the deployment. The reply streams ``progress`` items first. The last item has ``services`` (the
-fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
-node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
-for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
-another image. ``kept`` confirms that this node has understood the argument of that name. ``warnings`` are about
-replication and backups without data. ``under_compose`` must be passed on to the deploy (see ``compose_search``).
+It does not change the deployment.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Collection, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in
-from gary.core.commands.command import Command, Json, failing_as
+from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deploy.earlier_specs import check_name_available
 from gary.core.commands.deploy.given_spec import parse_spec
 from gary.core.commands.deploy.new_data import check_deploy_may_create_data, reason_to_doubt
@@ -47,8 +43,14 @@ from gary.spec.pinning import former_pin
 from gary.spec.readers import list_of, map_of, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Fields
+    from gary.protocol.replies.images import MovedTag, ResolveItem, ResolveReply
 
-async def resolve(here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
+
+async def resolve(
+    here: CommandedNode, command: Command[ResolveItem], granted: Deployment | None = None
+) -> ResolveReply:
     """Resolve the image tags of a spec, on the node that will then receive the deploy."""
     spec, given, is_dry_run = parse_spec(command, granted), command.arguments, command.has_flag("dry_run")
     deployment = granted or to_deploy(here, spec.name)
@@ -71,7 +73,7 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         check_name_available(deployment, spec, command)
     image_requests = _image_requests(here, spec, deployment)
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
-    context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.responder)
+    context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.send)
     state = State() if deployment is None else deployment.state
     earlier = await earlier_images(here, state, spec) if command.operation is ops.RESOLVE else {}
     # A service that was never deployed has no image to keep.
@@ -110,7 +112,9 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         answer["is_drill"] = True
     if any(each.replicate and each.partition is not Partition.HOLD for each in state.services.values()):
         answer["has_failover"] = True
-    return answer | ({"kept": True} if given.get("kept") else {})
+    if given.get("kept"):
+        answer["kept"] = True
+    return answer
 
 
 def _image_requests(here: CommandedNode, spec: Spec, deployment: Deployment | None) -> dict[str, list[ImageRequest]]:
@@ -168,8 +172,8 @@ class _Resolution:
         self._kept = kept
         self._inspected = inspected
         self._earlier = earlier
-        self._moved_tags: dict[str, Json] = {}
-        self._services: dict[str, Json] = {}
+        self._moved_tags: dict[str, MovedTag] = {}
+        self._services: dict[str, Fields] = {}
         self._volumes: dict[str, list[str] | None] = {}
         self._notes: set[str] = set()
         self._offers: dict[Content, None] = dict.fromkeys(blobs)
@@ -227,11 +231,12 @@ class _Resolution:
                     {Image(name, pin, variant.platform): None for variant in pin.variants if variant.id in ids}
                 )
 
-    async def reply(self, owner: TicketOwner) -> Json:
+    async def reply(self, owner: TicketOwner) -> ResolveReply:
         """Return the reply. If this node lacks images or files that the client has, it has a ticket for ``owner``."""
         here, id = self._context.here, self._context.deployment
-        answer: Json = {"node": here.node, "services": self._services, "notes": sorted(self._notes)}
-        answer |= {"volumes": self._volumes} if self._volumes else {}
+        answer: ResolveReply = {"node": here.node, "services": self._services, "notes": sorted(self._notes)}
+        if self._volumes:
+            answer["volumes"] = self._volumes
         if self._moved_tags:
             answer["moved_tags"] = [self._moved_tags[service] for service in sorted(self._moved_tags)]
         if self._context.is_dry_run or not self._offers:
@@ -240,5 +245,6 @@ class _Resolution:
         present = await here.tasks.all_of({offer: here.tasks.io(Find(id, offer)) for offer in self._offers})
         if lacking := tuple(offer for offer, state in present.items() if not (state.is_loaded or state.is_stored)):
             request = IssueTicket(id, lacking, to_upload=True, owner=here.supply.tickets.register(id, owner))
-            answer |= {"uploads": list(map(content_out, lacking)), "ticket": asdict(await here.tasks.io(request))}
+            answer["uploads"] = list(map(content_out, lacking))
+            answer["ticket"] = (await here.tasks.io(request)).to_json()
         return answer

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -13,8 +15,11 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.spec import DEFAULT_NETWORK
 from gary.spec.domains import domains_in
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.networks import AttachedService, NetworkReply
 
-async def network(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def network(here: CommandedNode, command: Command, deployment: Deployment) -> NetworkReply:
     """Reply with the key that a spec needs to join this shared network, and the services already on it.
 
     Any operator of the network may attach applications to it.
@@ -23,12 +28,16 @@ async def network(here: CommandedNode, command: Command, deployment: Deployment)
     if not state.is_network or state.effective is None:
         message = f"{deployment.name!r} is an application, not a network"
         raise CommandError(ErrorCode.CONFLICT, message, "'gary network ls' lists the networks")
-    services = _shared_services(state, deployment.view())
-    answer = {"name": deployment.name, "key": state.effective.instance, "services": services}
-    return {**answer, "has_proxy": state.has_proxy, "domains": _shared_domains(state)}
+    return {
+        "name": deployment.name,
+        "key": state.effective.instance,
+        "services": _shared_services(state, deployment.view()),
+        "has_proxy": state.has_proxy,
+        "domains": _shared_domains(state),
+    }
 
 
-def _shared_services(state: State, view: ClusterView) -> list[Json]:
+def _shared_services(state: State, view: ClusterView) -> list[AttachedService]:
     """Return the services attached to a shared network, each with its application and its DNS aliases."""
     if DEFAULT_NETWORK not in state.allocation.ranges:
         return []

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.nodes.stuck_handovers import explain_declined
 from gary.core.commands.preconditions import check_not_expelled
@@ -25,6 +26,16 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import (
+        MovedSlot,
+        OfferSlotsReply,
+        RebalanceItem,
+        RebalanceReply,
+        UnmovedSlot,
+        ViolationRow,
+    )
+
 POLL_S = 0.5
 REQUEST_WAIT_S = 2.0
 OFFER_S = 10.0
@@ -35,14 +46,20 @@ PLANNED_MAX = 100
 """The maximum number of moves that a dry run lists."""
 
 
-async def rebalance(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def rebalance(here: CommandedNode, command: Command[RebalanceItem], deployment: Deployment) -> RebalanceReply:
     if command.has_flag("dry_run"):
         planned = list(islice(_plan(here, deployment, ()), PLANNED_MAX + 1))
         moves = [row for move in planned[:PLANNED_MAX] for row in _rows(here, move, move.target)]
         moved = {row["slot"] for row in moves}
         remaining = [row for row in violation_rows(here, deployment) if row["slot"] not in moved]
-        result = {"moves": moves, "failed": [], "violations": remaining, "truncated": len(planned) > PLANNED_MAX}
-        return {"name": deployment.name, "dry_run": True, **result}
+        return {
+            "name": deployment.name,
+            "dry_run": True,
+            "moves": moves,
+            "failed": [],
+            "violations": remaining,
+            "truncated": len(planned) > PLANNED_MAX,
+        }
     check_not_expelled(here)
     if deployment.handover.is_rebalancing:
         message = f"cannot rebalance {deployment.name}: another rebalance is in progress"
@@ -58,7 +75,7 @@ async def rebalance(here: CommandedNode, command: Command, deployment: Deploymen
         here.evaluate(deployment.id)
 
 
-def violation_rows(here: CommandedNode, deployment: Deployment) -> list[Json]:
+def violation_rows(here: CommandedNode, deployment: Deployment) -> list[ViolationRow]:
     """Return a status row for each replica that runs on a node which does not satisfy its constraints."""
     state = deployment.state
     return [
@@ -73,7 +90,7 @@ def violation_rows(here: CommandedNode, deployment: Deployment) -> list[Json]:
     ]
 
 
-async def offer_slots(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def offer_slots(here: CommandedNode, command: Command, deployment: Deployment) -> OfferSlotsReply:
     """Offer this node's ``slots`` to other nodes for a while, and report whether any of them is still here."""
     state, handover, slots = deployment.state, deployment.handover, command["slots"]
     own = [promise.slot for promise in state.promises_of(here.node) if promise.slot in slots]
@@ -93,7 +110,7 @@ def _plan(here: CommandedNode, deployment: Deployment, skipped: Sequence[Slot]) 
     return advertised_relocations(here.cluster, here.networks, deployment.state, deployment.view(), skipped)
 
 
-def _rows(here: CommandedNode, move: Relocation, target: NodeId) -> list[Json]:
+def _rows(here: CommandedNode, move: Relocation, target: NodeId) -> list[MovedSlot]:
     names = here.cluster.display_name
     return [
         {"slot": slot, "from": names(move.source), "to": names(target), "reason": move.reason} for slot in move.slots
@@ -103,26 +120,33 @@ def _rows(here: CommandedNode, move: Relocation, target: NodeId) -> list[Json]:
 class _Rebalance:
     """One run of ``gary rebalance``. It tries each slot at most once, and so always ends."""
 
-    def __init__(self, here: CommandedNode, deployment: Deployment, command: Command) -> None:
+    def __init__(self, here: CommandedNode, deployment: Deployment, command: Command[RebalanceItem]) -> None:
         self._here = here
         self._deployment = deployment
-        self._responder = command.responder
+        self._send = command.send
         self._until = here.clock.now + command["timeout_s"]
         self._tried: list[Slot] = []
-        self._moves: list[Json] = []
+        self._moves: list[MovedSlot] = []
 
-    async def run(self) -> Json:
-        here, deployment, failed = self._here, self._deployment, []
+    async def run(self) -> RebalanceReply:
+        here, deployment = self._here, self._deployment
+        failed: list[UnmovedSlot] = []
         while (move := next(_plan(here, deployment, self._tried), None)) is not None:
             self._tried += move.slots
             source = here.cluster.display_name(move.source)
-            self._responder.item({"message": f"moving {deployment.name}/{move.slots[0]} from {source}: {move.reason}"})
+            self._send({"message": f"moving {deployment.name}/{move.slots[0]} from {source}: {move.reason}"})
             if reason := await self._move(move):
                 failed += [{"slot": slot, "from": source, "reason": reason} for slot in move.slots]
             # Wait until a failed offer has expired, so that two slots are never on offer at once.
             await self._pause(OFFER_S * here.pace + POLL_S if reason else 0.0)
-        result = {"moves": self._moves, "failed": failed, "violations": violation_rows(here, deployment)}
-        return {"name": deployment.name, "dry_run": False, **result}
+        remaining = violation_rows(here, deployment)
+        return {
+            "name": deployment.name,
+            "dry_run": False,
+            "moves": self._moves,
+            "failed": failed,
+            "violations": remaining,
+        }
 
     async def _move(self, move: Relocation) -> str:
         """Have the slots offered until they have moved. Return the reason if they cannot."""

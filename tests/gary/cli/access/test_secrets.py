@@ -10,7 +10,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.spec import SpecError, from_json, to_json
 from gary.spec.external import VALUE_BYTES_MAX, secret
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import gary
+from tests.gary.cli.support import DEPLOYED, a_listing, a_summary, gary
 
 
 @pytest.mark.parametrize(
@@ -22,9 +22,9 @@ from tests.gary.cli.support import gary
     ],
 )
 def test_set_sends_its_input_unchanged_and_reports_the_result(
-    agent: AgentDouble, commands: PreparedCommands, answer: object, message: str
+    agent: AgentDouble, commands: PreparedCommands, answer: dict[str, Any], message: str
 ) -> None:
-    commands.answers = {"deploy": answer}
+    commands.answers = {"deploy": DEPLOYED | {"created": False} | answer}
     assert message in gary(agent, "secret", "set", "DB.key", text="hunter2\r\n").output
     assert from_json(commands.given[-1][1]["spec"]) == secret("DB.key", b"hunter2\r\n")
 
@@ -50,8 +50,8 @@ def test_ls_lists_the_applications_that_use_a_secret_and_ps_hides_secrets(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     users = [{"id": "1", "current": False}, {"id": "abcdef0123", "current": True}]
-    row = {"name": "secret.token", "generation": 2, "members": ["a"], "secret": {"name": "token", "users": users}}
-    commands.answers = {"ps": {"deployments": [row, {"name": "shop", "id": "1"}]}}
+    row = a_summary("secret.token", generation=2, members=["a"], secret={"name": "token", "users": users})
+    commands.answers = {"ps": a_listing(row, a_summary("shop", id="1"))}
     assert "token 2 abcdef01, shop (older value) a" in " ".join(gary(agent, "secret", "ls").output.split())
     assert "token" not in gary(agent, "ps").output
 

@@ -9,7 +9,9 @@ from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 
-BOTH_STOPPING = {
+REMOVED = {"removed": "shop", "has_replicated_data": False, "data_hosts": [], "kept_data": []}
+GONE = {"deployment": "0", "here": False, "holders": []}
+BOTH_STOPPING = GONE | {
     "here": True,
     "removal": [{"service": "db", "waits_for": ["web"]}, {"service": "web", "waits_for": []}],
 }
@@ -22,12 +24,12 @@ def _no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    "end", [{"holders": []}, {"here": True}, CommandError(ErrorCode.UNAVAILABLE, "all nodes are down")]
+    "end", [GONE, GONE | {"here": True}, CommandError(ErrorCode.UNAVAILABLE, "all nodes are down")]
 )
 def test_each_step_is_shown_once(agent: AgentDouble, commands: PreparedCommands, end: object) -> None:
     commands.answers = {
-        "remove": {"removed": "shop"},
-        "holders": [BOTH_STOPPING, BOTH_STOPPING, {"holders": [{"name": "b"}]}, end],
+        "remove": REMOVED,
+        "holders": [BOTH_STOPPING, BOTH_STOPPING, GONE | {"holders": [{"name": "b"}]}, end],
     }
     result = gary(agent, "remove", "shop")
     assert (result.exit_code, result.stdout) == (0, "removed shop\n")
@@ -38,12 +40,12 @@ def test_each_step_is_shown_once(agent: AgentDouble, commands: PreparedCommands,
     ("flag", "message"), [("--detach", ""), ("--timeout=0", "the removal continues: stopping web")]
 )
 def test_the_wait_can_be_cut_short(agent: AgentDouble, commands: PreparedCommands, flag: str, message: str) -> None:
-    commands.answers = {"remove": {"removed": "shop"}, "holders": BOTH_STOPPING}
+    commands.answers = {"remove": REMOVED, "holders": BOTH_STOPPING}
     result = gary(agent, "remove", "shop", flag)
     assert (result.exit_code, result.stdout) == (0, "removed shop\n")
     assert message in result.stderr
 
 
 def test_the_kept_data_is_listed(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"remove": {"removed": "shop", "kept_data": [{"node_name": "b", "names": ["/srv/a", "data"]}]}}
+    commands.answers = {"remove": REMOVED | {"kept_data": [{"node_name": "b", "names": ["/srv/a", "data"]}]}}
     assert gary(agent, "remove", "shop", "--detach").stderr == "data kept on b: /srv/a, data\n"

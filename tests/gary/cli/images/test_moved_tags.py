@@ -24,7 +24,7 @@ def file(commands: PreparedCommands, tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setenv("PATH", str(tmp_path))
     commands.answers = {
         "version": {"cluster": CLUSTER.hex(), "settled": READS},
-        "resolve": [{"services": {}, "moved_tags": [MOVED], "kept": True}],
+        "resolve": [{"node": "a", "services": {}, "notes": [], "moved_tags": [MOVED], "kept": True}],
         "deploy": DEPLOYED,
     }
     (tmp_path / "app.yaml").write_text("name: shop\nservices:\n  db: {image: postgres}\n  web: {image: nginx}\n")
@@ -46,7 +46,7 @@ def steps(commands: PreparedCommands) -> list[tuple[str, object]]:
 def test_without_a_terminal_nothing_is_deployed_and_the_error_says_how_to_choose(
     agent: AgentDouble, commands: PreparedCommands, file: Path, row: dict[str, object], setting: str
 ) -> None:
-    commands.answers["resolve"] = [{"services": {}, "moved_tags": [row]}]
+    commands.answers["resolve"] = [{"node": "a", "services": {}, "notes": [], "moved_tags": [row]}]
     result = gary(agent, "deploy", file, "--detach")
     assert (result.exit_code, steps(commands)) == (5, [("resolve", None)])
     assert ("nothing was deployed" in result.stderr, "[y/N]" in result.stderr) == (True, False)

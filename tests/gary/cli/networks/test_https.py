@@ -30,7 +30,8 @@ def test_doctor_reports_only_the_old_proxy_and_its_command_keeps_the_address():
 def test_without_a_terminal_the_proxy_gives_up_its_address_only_with_yes(agent, commands, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     status = a_status("whole", addresses=[{"address": "192.168.1.50"}])
-    commands.answers = {"nodes": {"nodes": []}, "status": status, "deploy": DEPLOYED}
+    network = {"name": "proxy", "key": "0" * 32, "services": [], "has_proxy": True, "domains": {}}
+    commands.answers = {"nodes": {"nodes": []}, "status": status, "network": network, "deploy": DEPLOYED}
     result = gary(agent, "https", "--json")
     assert (result.exit_code, [op for op, _ in commands.given]) == (5, ["nodes", "status"])
     assert "https --address 192.168.1.50; to change it, add --yes" in result.output

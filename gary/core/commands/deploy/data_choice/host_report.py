@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deploy.data_choice.reports import (
     Anonymous,
     Claim,
@@ -39,14 +39,17 @@ from gary.spec.host_data import is_within
 from gary.volumes.base import DataKind, DataMount
 from gary.volumes.replication.snapshots import Store
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Fields
+
 MEASURING_S: Final = 5.0
 BUSY_WAIT_S: Final = 5.0
 POLL_S: Final = 0.2
 
 
-async def answer(here: CommandedNode, command: Command) -> Json:
+async def answer(here: CommandedNode, command: Command) -> Fields:
     with rejecting_invalid_arguments():
-        search = _Search(here, command["salt"], command["own"], read_sought(command["sought"], "sought"))
+        search = _Search(here, command["salt"], command["own"], read_sought(command["sought"]))
     until = here.clock.now + BUSY_WAIT_S
     while search.is_busy():
         if here.clock.now > until:

@@ -7,13 +7,12 @@ is a position in the request's list, and an ``owner`` is the salted hash of a de
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
-from gary.core.commands.volumes.mounts.project_search import reader_of
 from gary.core.io.project_requests import DataUsage
 from gary.core.replication.failover.records import decode_record
-from gary.spec import SpecError, limits
-from gary.spec.readers import list_of, text
+from gary.protocol.reading import read
+
+EncodedRecord = list[object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +63,7 @@ class Stored:
     index: str
     application: str
     group: str
-    record: list[object]
+    record: EncodedRecord
     has_data: bool
     is_importing: bool
     usage: DataUsage
@@ -99,22 +98,16 @@ class DataReport:
     similar: tuple[Similar, ...] = ()
 
 
-def _record(value: object, path: str) -> object:
-    try:
-        decode_record(value)
-    except ValueError as error:
-        raise SpecError(path, str(error)) from error
+def _record(value: object) -> object:
+    decode_record(value)
     return value
 
 
-_WORDS: Final = list_of(text(limits.WORD_MAX))
-_USAGE: Final = reader_of(DataUsage)
-read_sought: Final = list_of(reader_of(Sought, trail=_WORDS, aliases=_WORDS))
-read_report: Final = reader_of(
-    DataReport,
-    ordinary=list_of(reader_of(Ordinary, usage=_USAGE)),
-    claims=list_of(reader_of(Claim)),
-    stored=list_of(reader_of(Stored, record=_record, usage=_USAGE)),
-    anonymous=list_of(reader_of(Anonymous, usage=_USAGE)),
-    similar=list_of(reader_of(Similar)),
-)
+def read_sought(value: object) -> tuple[Sought, ...]:
+    """Raises ``SpecError``."""
+    return read(tuple[Sought, ...], value, "sought", bounded=True)
+
+
+def read_report(value: object) -> DataReport:
+    """Raises ``SpecError``."""
+    return read(DataReport, value, bounded=True, decoders={EncodedRecord: _record})

@@ -176,7 +176,7 @@ class _Search:
                 raise _still_exporting(self._application)
             else:
                 try:
-                    self._reports[node] = self._permitted(read_report(reply, ""), own)
+                    self._reports[node] = self._permitted(read_report(reply), own)
                 except SpecError as error:
                     self._errors[node] = f"invalid reply: {error}"
         unheard = [node for node in here.cluster.owners(self._id) if node not in self._reports]

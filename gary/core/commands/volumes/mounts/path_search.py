@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, compress, repeat
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
@@ -25,6 +26,9 @@ from gary.protocol import operations as ops
 from gary.spec import Mount, Spec, SpecError, limits
 from gary.spec.host_data import FILE, TREE, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import SearchPathsReply
 
 ANSWER_WAIT_S = 10.0
 SALT_SIZE_BYTES = 16
@@ -101,7 +105,7 @@ async def search_paths(
 
 
 def _add_reply(
-    found: PathSearchResult, node: NodeId, reply: Json, searched: Sequence[Mount], mounts: Iterable[Mount]
+    found: PathSearchResult, node: NodeId, reply: SearchPathsReply, searched: Sequence[Mount], mounts: Iterable[Mount]
 ) -> None:
     """Add the reply of one node to ``found``. Raises ``SpecError``."""
     imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
@@ -148,7 +152,7 @@ class Searches:
         self._busy_until: dict[NodeId, float] = {}
         """When each node will have its full number of comparisons again."""
 
-    async def answer(self, here: CommandedNode, command: Command) -> Json:
+    async def answer(self, here: CommandedNode, command: Command) -> SearchPathsReply:
         """Handle a node's search for bind mount paths on this host.
 
         Any node may search, because any node may deploy. The host's policy hides the paths that it would not mount.

@@ -6,10 +6,10 @@ The request has only salted hashes of names and paths, so a host learns none tha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass, field, fields, replace
-from typing import Any, Final
+from dataclasses import asdict, dataclass, field, replace
+from typing import TYPE_CHECKING, Final
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.host.host_policy import Access
@@ -18,12 +18,15 @@ from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId
 from gary.protocol import operations as ops
+from gary.protocol.reading import read
 from gary.runtime.base import volume_name
 from gary.runtime.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume
-from gary.spec import MountType, Spec, SpecError, limits
+from gary.spec import MountType, Spec, SpecError
 from gary.spec.host_data import host_path_of
-from gary.spec.readers import Read, Record, flag, instance_of, integer, list_of, map_of, number, text
 from gary.transfer.images.image_identity import source_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Fields
 
 ANSWER_WAIT_S: Final = 5.0
 REPORTED_MAX: Final = 512
@@ -63,7 +66,7 @@ async def search_project(here: CommandedNode, id: DeploymentId, spec: Spec) -> P
             search.declining.append(node)
         else:
             try:
-                search.found[node] = _SURVEY(reply, "")
+                search.found[node] = read(EngineSurvey, reply, bounded=True)
             except SpecError as error:
                 search.unasked[node] = f"invalid reply: {error}"
     return search
@@ -78,7 +81,7 @@ def _words(spec: Spec) -> Iterator[str]:
                 yield from (mount.source, volume_name(spec.name, mount))
 
 
-async def answer(here: CommandedNode, command: Command) -> Json:
+async def answer(here: CommandedNode, command: Command) -> Fields:
     """Any node may search, because any node may deploy. A host that lets none use others' volumes reports nothing."""
     if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
         return {"declines": True}
@@ -129,23 +132,3 @@ def _as_told(container: OtherContainer, is_known: Callable[[str], bool]) -> Othe
         deployment="other" if container.deployment else "",
         mounts=_known_mounts(container, is_known),
     )
-
-
-def reader_of(kind: Any, **others: Read) -> Read:
-    """Return a reader for the dataclass ``kind``. It ignores the fields that a later version may add."""
-    by_type: dict[str, Read] = {
-        "str": text(limits.WORD_MAX),
-        "bool": flag,
-        "int": integer(0, limits.BYTES_MAX),
-        "float": number(limits.UNIX_TIME_MAX_S),
-    }
-    keys = {each.name: others.get(each.name) or by_type[str(each.type)] for each in fields(kind)}
-    read = instance_of(kind, Record(keys, required=tuple(keys)))
-    return lambda value, path: read({key: entry for key, entry in map_of(value, path).items() if key in keys}, path)
-
-
-_SURVEY: Final = reader_of(
-    EngineSurvey,
-    containers=list_of(reader_of(OtherContainer, mounts=list_of(reader_of(OtherMount)))),
-    volumes=list_of(reader_of(OtherVolume)),
-)

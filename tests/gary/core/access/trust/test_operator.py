@@ -24,6 +24,7 @@ CLUSTER = b"c" * 16
 KEY, STRANGER = KeyPair(b"k" * 32), KeyPair(b"s" * 32)
 NOW = 1_700_000_000.0
 ITEMS: list[Mapping[str, Any]] = [{"n": number} for number in range(5)]
+PLAN: Mapping[str, Any] = {"notes": [], "warnings": []}
 
 Answer = Mapping[str, Any]
 Tamper = Callable[[list[Answer]], list[Answer]]
@@ -52,6 +53,8 @@ class Node:
         self.done.append((command.operation, command.arguments))
         if command.operation == "hello":
             items: list[Answer] = [{"name": "shop", "watchword": self._verification_secret}]
+        elif command.operation == "deploy":
+            items = [PLAN]
         else:
             items = ITEMS if self._fails is None else [self._fails.to_json()]
         return [{"sealed": base64.b64encode(answers.seal(item, last=item is items[-1])).decode()} for item in items]
@@ -161,7 +164,7 @@ def test_a_removed_deployment_is_not_found_even_if_a_stale_holder_is_unreachable
 def test_a_deploy_of_a_deployment_held_elsewhere_reveals_its_spec_only_to_a_member() -> None:
     node = Node(1)
     agent = LocalAgent(node)
-    assert list(operator(agent).command(ops.DEPLOY, {"spec": {"name": "shop", "image": "canary"}})) == ITEMS
+    assert list(operator(agent).command(ops.DEPLOY, {"spec": {"name": "shop", "image": "canary"}})) == [PLAN]
     assert "canary" not in repr(agent.asked)
     assert node.done[-1] == ("deploy", {"spec": {"name": "shop", "image": "canary"}})
 
@@ -171,7 +174,7 @@ def test_a_deploy_of_a_new_name_includes_the_operator_credential() -> None:
         if operation == "version":
             yield {"cluster": CLUSTER.hex()}
         else:
-            yield {"here": False, "holders": []} if operation == "holders" else arguments
+            yield {"here": False, "holders": []} if operation == "holders" else {**PLAN, **arguments}
 
     (given,) = Operator(lambda: KEY, os.urandom, lambda: NOW, ask).command(ops.DEPLOY, {"spec": {"name": "shop"}})
     assert given["operator"] == str(credential(KEY, "shop", CLUSTER))
