@@ -11,7 +11,7 @@ FAILURE = 'ERR Unable to obtain ACME certificate for domains error="no record" d
 
 def retries(directory, log="", quarter_hours=0, new_failure_at=-1):
     """Run the script with a virtual clock, and return the quarter hours at which it has changed the configuration."""
-    script = yaml.safe_load(files("gary.cli").joinpath("https.yaml").read_text().replace("PLACEMENT", ""))
+    script = yaml.safe_load(files("gary.cli.networks").joinpath("https.yaml").read_text().replace("PLACEMENT", ""))
     clock = f"""
         sleep() {{
             now=$((now + $1 / 900))
