@@ -13,6 +13,7 @@ import re
 import socket
 import stat
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -33,10 +34,13 @@ from gary.text.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
     from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.deploy import DeployReply
 
 ANSWER_TIMEOUT_S = 120.0
 
 SUMMARIES_AT_ONCE = 8
+ITEMS_KEPT = 256
+"""How many items of a stream remain for ``check_responses``."""
 MISREADINGS = (LookupError, TypeError, AttributeError, ValueError)
 """What code raises if a field of a response is missing or has another type."""
 
@@ -56,7 +60,7 @@ class Client:
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
         self._response_timeout_s = response_timeout_s
         self._socket_path = socket_path
-        self._last_items: dict[tuple[Operation, object], object] = {}
+        self._received: dict[tuple[Operation, object], deque[object]] = {}
         self._operator = Operator(
             lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map, time.sleep
         )
@@ -108,12 +112,12 @@ class Client:
         _check_utf8(arguments)
         return (self._noted(operation, arguments, dict(item)) for item in self._operator.command(operation, arguments))
 
-    def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+    def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> DeployReply:
         """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
         _check_utf8(arguments)
         return self._noted(ops.DEPLOY, arguments, self._operator.deploy(arguments, artifacts))
 
-    def prepare_run(self, service: str, spec: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+    def prepare_run(self, service: str, spec: Mapping[str, Any], artifacts: LocalArtifacts) -> Mapping[str, object]:
         """Upload what a service needs that is not deployed, and return further arguments for the ``run`` operation."""
         _check_utf8(spec)
         return self._operator.prepare_run(service, spec, artifacts)
@@ -145,9 +149,10 @@ class Client:
         from gary.protocol.reply_types import read_response
         from gary.spec import SpecError
 
-        for (operation, _), item in list(self._last_items.items()):
+        for (operation, _), items in list(self._received.items()):
             try:
-                read_response(operation, item)
+                for item in list(items):
+                    read_response(operation, item)
             except SpecError as error:
                 message = f"invalid response from the agent to '{operation.name}': {error}"
                 hint = "compare the versions of the CLI and the agents with 'gary version' and 'gary upgrade'"
@@ -168,7 +173,8 @@ class Client:
                 yield self._noted(operation, arguments, _checked(decoded(line)))
 
     def _noted(self, operation: Operation, arguments: Mapping[str, Any], item: T) -> T:
-        self._last_items[operation, arguments.get("app")] = item
+        kept = ITEMS_KEPT if Trait.STREAMS in operation.traits else 1
+        self._received.setdefault((operation, arguments.get("app")), deque(maxlen=kept)).append(item)
         return item
 
     @contextlib.contextmanager
