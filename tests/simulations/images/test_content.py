@@ -16,11 +16,12 @@ from gary.core.io.io_requests import RequestIo
 from gary.core.messaging.messages import Request
 from gary.protocol import operations as ops
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
+from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Partition, Pin, Service, Spec, Update
 from gary.transfer.base import Image
 from simulations.cluster import Cluster
 from simulations.content.images import PLATFORM, make_image
 from simulations.host import Host
+from tests.simulations.replicated import VOLUME
 from tests.simulations.status.test_doctor import verdicts
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
 from tests.simulations.test_many_applications import counting
@@ -207,6 +208,18 @@ def test_an_unavailable_public_image_fails_with_the_registry_error(is_silent: bo
     cluster.deploy(cluster.hosts[0], app(1, pin=make_image("img", Origin.PUBLIC)))
     assert cluster.run_until(lambda: any("cannot get the image img: " in reason for reason in reasons(cluster)), 60.0)
     assert any("registry" in reason for reason in reasons(cluster))
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_a_new_database_starts_once_the_registry_is_back(hosts: int) -> None:
+    cluster, pin = cluster_of(hosts, 1), make_image("img", Origin.PUBLIC, size_bytes=10_000_000)
+    cluster.registry.push("img", pin)
+    cluster.registry.is_down = True
+    cluster.deploy(cluster.hosts[0], app(1, pin=pin, mounts=(VOLUME,), partition=Partition.HOLD))
+    cluster.run(60.0)
+    assert any("cannot get the image img: " in reason for reason in reasons(cluster))
+    cluster.registry.is_down = False
+    assert cluster.run_until(lambda: runs(cluster, 1), 90.0)
 
 
 def test_a_pruned_image_is_fetched_again() -> None:

@@ -284,13 +284,14 @@ class PromiseKeeper:
         return any(each != container and each.state is ContainerState.RUNNING for each in present)
 
     def _may_begin_again(self, state: State, view: ClusterView, promise: Promise, container: Container | None) -> bool:
-        """Whether a failing replicated slot has got what its host lacked, and no other node has taken it.
+        """Whether a failing slot without a home has got what its host lacked, and no other node has taken it.
 
         Other slots recover by starting. This one needs a home first, and a promise that yields gets none.
         """
         is_created = container is not None and container.state is ContainerState.CREATED
         has_failed = self._restart_states.get(promise.slot, RestartState()).failures > 0
-        if not is_created or has_failed or group_with(state, promise.slot) is None or home_of(state, promise.slot):
+        needs_home = state.has_data(promise.slot) or group_with(state, promise.slot) is not None
+        if not is_created or has_failed or not needs_home or home_of(state, promise.slot):
             return False
         return all(each.yielding for each in live_promises(state, view, promise.slot))
 
