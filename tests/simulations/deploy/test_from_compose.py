@@ -10,6 +10,7 @@ from gary.core.access.trust.keys import KeyPair
 from gary.core.host.host_policy import ALL, Policy
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.model.reasons import describe
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume
@@ -421,6 +422,26 @@ def test_nothing_starts_while_a_container_of_compose_cannot_be_stopped():
     assert "the container is stuck" in str(project.cluster.answer(project.cluster.hosts[0], "status", {"app": "shop"}))
     project.compose.stop_error = ""
     project.finish()
+
+
+@pytest.mark.long
+def test_a_one_off_container_waits_for_the_end_of_a_take_over():
+    project = Project()
+    cluster, host = project.cluster, project.cluster.hosts[0]
+    project.compose.stop_error = "the container is stuck"
+    request(cluster, project.spec, take_over=True)
+    cluster.run(10.0)
+    number = cluster.post(host, "run", {"app": "shop", "service": "db"})
+
+    def status():
+        return [reply.item for reply in host.replies[number]][-1]
+
+    cluster.run(10.0)
+    assert status()["stage"] == "preparing"
+    assert "waiting for the take-over from Docker Compose" in describe(status()["reason"])
+    project.compose.stop_error = ""
+    assert cluster.run_until(lambda: status()["stage"] == "created", 60.0)
+    assert project.under_compose == []
 
 
 @pytest.mark.long

@@ -157,7 +157,7 @@ RULES = (
     # Waits.
     Rule(ObstacleCode.ON_HOLD, Purpose.SLOT, _slot_on_hold),
     Rule(ObstacleCode.UNCONFIRMED, Purpose.SLOT, _unconfirmed),
-    Rule(ObstacleCode.TAKE_OVER, Purpose.SLOT, _take_over),
+    Rule(ObstacleCode.TAKE_OVER, Purpose.START, _take_over),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_before_start(f.state, f.view, f.own)),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_stop(f.state, f.slot, f.containers)),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: f.returning_dependency),

@@ -137,7 +137,7 @@ CONDITIONS = {
     ),
     "Compose still serves": (
         taking_over,
-        {SLOT: Obstacle(Code.TAKE_OVER, waiting_for("the take-over from Docker Compose: no answer"))},
+        {SLOT | OTHER_STARTS: Obstacle(Code.TAKE_OVER, waiting_for("the take-over from Docker Compose: no answer"))},
     ),
     "a dependency has not started": (
         without_dependency,
