@@ -9,8 +9,8 @@ import pytest
 from gary.core.access.trust.keys import KeyPair
 from gary.core.host.host_policy import ALL, Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.protocol import operations as ops
 from gary.model.reasons import describe
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume
