@@ -43,14 +43,14 @@ SnapshotTicketReply = Fields
 
 # Operations
 
-_Route = TypedDict("_Route", {"from": str, "to": str})
+Route = TypedDict("Route", {"from": str, "to": str})
 
 
 class ForSlots(TypedDict):
     slots: list[str]
 
 
-class OperationState(ForSlots, _Route):
+class OperationState(ForSlots, Route):
     """How far a move, a promotion or the restore of a snapshot is. It waits for the nodes in ``down``."""
 
     id: str

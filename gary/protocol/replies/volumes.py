@@ -1,9 +1,9 @@
 """Replies about the data on hosts: volumes, moves, releases and accepted problems."""
 
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict, final
 
-from gary.protocol.replies.common import Fields
-from gary.protocol.replies.replication import OperationState
+from gary.protocol.replies.images import TicketFields
+from gary.protocol.replies.replication import ForSlots, OperationState, Route
 
 
 class HostData(TypedDict):
@@ -87,14 +87,20 @@ class MoveRow(OperationState, MoveMethod):
     size_bytes: int | None
 
 
-class PendingMove(TypedDict):
+@final
+class PendingMove(ForSlots):
     """The data is still being measured, so the client must ask again."""
 
     step: Literal["planning"]
-    slots: list[str]
 
 
-NeedlessMove = TypedDict("NeedlessMove", {"step": Literal["unchanged"], "slots": list[str], "from": str, "to": str})
+@final
+class NeedlessMove(ForSlots, Route):
+    """The data is already on the given target."""
+
+    step: Literal["unchanged"]
+
+
 MoveReply = MoveRow | PendingMove | NeedlessMove
 BeginMoveReply = MoveRow | PendingMove
 CancelMoveReply = MoveRow
@@ -118,7 +124,13 @@ class DataCapacityReply(TypedDict):
     free_bytes: int
 
 
-DataTicketReply = Fields
+class SourceStopping(TypedDict):
+    """The source gives the ticket for the final copy only once its services have stopped."""
+
+    stopping: bool
+
+
+DataTicketReply = TicketFields | SourceStopping
 
 
 # Releases and accepted problems

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.commands.replication import export_host
 from gary.spec import Mount, MountType, Partition
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data
@@ -121,6 +122,21 @@ def test_an_export_continues_after_its_host_has_crashed(it: Console, after_s: fl
     it.cluster.run(15.0)
     assert it.json("export-data shop")["hosts"] == [it.home.name]
     assert (writers(it.home), live_data(it.home)) == ([it.home.name], ())
+
+
+def test_an_invalid_list_of_data_from_a_host_is_an_error(
+    it: Console, monkeypatch: pytest.MonkeyPatch, reply_checks
+) -> None:
+    async def nameless(*arguments: object) -> list[object]:
+        return [{"kind": "volume"}]
+
+    it.begin(Partition.HOLD, 2)
+    remove(it)
+    with monkeypatch.context() as faulty:
+        faulty.setattr(export_host, "_data", nameless)
+        assert f"on {it.home.name}: it has sent an invalid answer" in it.run("export-data shop", 1)
+    reply_checks.faults.clear()
+    assert it.json("export-data shop")["hosts"] == [it.home.name]
 
 
 def test_data_on_several_hosts_is_gathered_by_the_suggested_commands(it: Console) -> None:

@@ -5,7 +5,6 @@ Any member takes the operator's commands, and forwards them to the node that has
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -161,7 +160,7 @@ async def ticket(here: CommandedNode, command: Command, deployment: Deployment) 
         raise CommandError(ErrorCode.NOT_FOUND, "no such move from this node to the requesting node")
     owner, offered = here.supply.tickets.register(deployment.id, TicketOwner(move.target, b"")), Future[Ticket | None]()
     here.moves.sender.offer(deployment, move, owner, offered.set, offered.fail, is_final=command["final"])
-    return {"stopping": True} if (issued := await offered) is None else asdict(issued)
+    return {"stopping": True} if (issued := await offered) is None else issued.to_json()
 
 
 # The target

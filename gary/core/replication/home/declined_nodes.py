@@ -8,15 +8,17 @@ node has recovered from its host faults.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
 from gossip.backoff import Backoff
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import CheckReplicationReply
 
 PAUSE = Backoff(60.0, 600.0)
 """How long a node is not asked again. The time doubles with each failure."""
@@ -78,8 +80,9 @@ class DeclinedNodes:
             # Without an answer, the pause runs its course.
             here.tasks.call(node, ops.CHECK_REPLICATION, {}, POLL_S).then(answered, lambda reason: None)
 
-    def _answered(self, failure: _Failure, answer: Mapping[str, Any]) -> None:
-        now, problems = self._group.now, answer.get("problems")
+    def _answered(self, failure: _Failure, answer: CheckReplicationReply) -> None:
+        now = self._group.now
+        problems: object = answer.get("problems")
         if not isinstance(problems, list | tuple):
             self._group.here.counters["messages_malformed"] += 1
         elif failure.reason in problems:

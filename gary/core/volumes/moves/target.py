@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from enum import Enum, auto
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.deployments.containers.final_exits import inherit_completion
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
@@ -30,6 +30,9 @@ from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode
 from gary.protocol import operations as ops
 from gary.spec import Service
 from gary.transfer.base import Interruption
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import DataTicketReply
 
 RETRIES_S = (1.0, 2.0, 4.0, 8.0, 15.0)
 """The pauses between the attempts of a step while the slots still run."""
@@ -161,7 +164,7 @@ class Receiver:
         here, is_final, failed = self._node, move.stage is MoveStage.STOPPED, self._failed_step(move)
         name = here.cluster.display_name(move.source)
 
-        def answered(response: Mapping[str, Any]) -> None:
+        def answered(response: DataTicketReply) -> None:
             source = source_in(response, here.swim.member(move.source), name)
             if not self._is_wanted():
                 self._succeeded(_Step.COPY)
