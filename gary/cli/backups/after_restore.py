@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict, TypeVar
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.output.cells import as_strings, rows_of
 from gary.cli.terminal import print_warnings
 from gary.model.errors import CommandError
 from gary.protocol import operations as ops
@@ -18,6 +17,11 @@ from gary.spec.domains import PROXY_NETWORK, domains_in
 from gary.text.host_and_port import split_address
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import ReadBackupReply
+
+R = TypeVar("R")
+
 
 class Step(TypedDict):
     kind: str
@@ -25,11 +29,11 @@ class Step(TypedDict):
     command: str
 
 
-def missing_steps(agent: Client, found: Answer, secret_file: Path | None) -> list[Step]:
-    """Return the steps in the order in which to take them. ``found`` is the response to ``read_backup``."""
+def missing_steps(agent: Client, found: ReadBackupReply, secret_file: Path | None) -> list[Step]:
+    """Return the steps in the order in which to take them."""
     spec = from_stored_json(found["spec"])
-    paused = list(_paused(spec)) if found.get("pauses_schedule") else []
-    if found.get("is_from_this_cluster"):
+    paused = list(_paused(spec)) if found["pauses_schedule"] else []
+    if found["is_from_this_cluster"]:
         return paused
     return [*_routing(agent, spec), *_other_applications(found, secret_file), *paused, *_operators(agent, spec.name)]
 
@@ -40,8 +44,9 @@ def _routing(agent: Client, spec: Spec) -> Iterator[Step]:
         domains := sorted(domains_in(label for each in spec.services for label in each.labels + each.service_labels))
     ):
         return
-    nodes = rows_of(_ask(agent, "the hosts' addresses", ops.NODES), "nodes")
-    ips = [split_address(row["address"])[0] for row in nodes if row["status"] == "alive" and not row.get("only_votes")]
+    listing = _ask(agent, "the hosts' addresses", ops.NODES)
+    nodes = [] if listing is None else [row for row in listing["nodes"] if "address" in row]
+    ips = [split_address(row["address"])[0] for row in nodes if row["status"] == "alive" and not row["only_votes"]]
     what = (
         f"DNS records: point {', '.join(domains)} to {', '.join(ips) or 'the hosts'}. Behind NAT, use the public "
         "addresses, and if the proxy has a floating address, use that. To check"
@@ -50,7 +55,8 @@ def _routing(agent: Client, spec: Spec) -> Iterator[Step]:
     shared = [network.external_name for network in spec.networks if network.external_name]
     if not shared or any(service.docker_socket for service in spec.services):
         return
-    if any(_ask(agent, "the proxy", ops.NETWORK, app=name).get("has_proxy") for name in shared):
+    networks = (_ask(agent, "the proxy", ops.NETWORK, app=name) for name in shared)
+    if any(network is not None and network["has_proxy"] for network in networks):
         return
     if PROXY_NETWORK in shared:
         yield Step(kind="proxy", what="The proxy. Unless you restore your own, run", command="gary https")
@@ -59,9 +65,9 @@ def _routing(agent: Client, spec: Spec) -> Iterator[Step]:
         yield Step(kind="proxy", what=what, command="gary https --print")
 
 
-def _other_applications(found: Answer, secret_file: Path | None) -> Iterator[Step]:
-    options = {"--repository": found.get("repository"), "--secret-file": secret_file or "FILE"}
-    for name in as_strings(found.get("missing_applications")):
+def _other_applications(found: ReadBackupReply, secret_file: Path | None) -> Iterator[Step]:
+    options = {"--repository": found["repository"], "--secret-file": secret_file or "FILE"}
+    for name in found["missing_applications"]:
         what = f"The application {name}, which has backups in the same repository"
         what += "" if secret_file else ". FILE has the backup secret"
         yield Step(kind="application", what=what, command=shell_command("gary restore {} {}", name, options))
@@ -79,7 +85,7 @@ def _paused(spec: Spec) -> Iterator[Step]:
 
 
 def _operators(agent: Client, app: str) -> Iterator[Step]:
-    if not _ask(agent, "the receivers", ops.RECEIVERS).get("receivers"):
+    if (listing := _ask(agent, "the receivers", ops.RECEIVERS)) is None or not listing["receivers"]:
         yield Step(kind="receivers", what="Receivers of notifications. For each", command="gary notify add URL")
     key = shell_command("gary key {} --with-shared", app)
     what = f"Grants, if other people or CI had access. Each gets a new credential from '{key}'; choose their role"
@@ -87,10 +93,10 @@ def _operators(agent: Client, app: str) -> Iterator[Step]:
     yield Step(kind="grants", what=what, command=grant)
 
 
-def _ask(agent: Client, subject: str, operation: Operation, **arguments: str) -> Answer:
+def _ask(agent: Client, subject: str, operation: Operation[R], **arguments: str) -> R | None:
     """The restore has succeeded, so an error is only a warning, and its step is listed."""
     try:
         return agent.call(operation, **arguments)
     except (CommandError, AgentUnreachable) as error:
         print_warnings([f"cannot check {subject}: {error.message}"])
-        return {}
+        return None

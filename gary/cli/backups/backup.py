@@ -42,12 +42,13 @@ def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = Fa
 
     name = application(client(context), app)
     with explain_ctrl_c("interrupted; the backup continues in the cluster", name):
-        result = result_of(client(context).stream(ops.BACKUP, app=name), "id", is_quiet=as_json)
+        items = client(context).stream(ops.BACKUP, app=name)
+        result = result_of(items, lambda item: item if "id" in item else None, is_quiet=as_json)
     if as_json:
         print_json(result)
         return
     print_stdout(*backup_lines(result))
-    print_stderr(*left_out_lines(result), *(f"warning: {warning}" for warning in result.get("warnings", ())))
+    print_stderr(*left_out_lines(result), *(f"warning: {warning}" for warning in result["warnings"]))
 
 
 @subcommand("gary backups shop", "gary backups shop --repository /mnt/backups/shop --secret-file backup.env")
@@ -66,14 +67,15 @@ def backups(
     from gary.cli.backups.backup_steps import repository_arguments, result_of
 
     arguments, name = repository_arguments(repository, secret_file), application(client(context), app)
-    found = result_of(client(context).use_backups(ops.BACKUPS, name, arguments), "backups", is_quiet=True)
+    items = client(context).use_backups(ops.BACKUPS, name, arguments)
+    found = result_of(items, lambda item: item if "backups" in item else None, is_quiet=True)
     if as_json:
         print_json(found)
     elif found["backups"]:
         show(backups_table(found))
     else:
-        others = ", ".join(found.get("other_applications", ()))
-        print_stderr(f"{found.get('repository')} has no backup of {name}" + (f", only of {others}" if others else ""))
+        others = ", ".join(found["other_applications"])
+        print_stderr(f"{found['repository']} has no backup of {name}" + (f", only of {others}" if others else ""))
 
 
 @subcommand(
@@ -144,19 +146,21 @@ def restore(
         raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
     agent, name = client(context), app.lower()
     arguments = {**repository_arguments(repository, secret_file), "id": id}
-    found = result_of(agent.use_backups(ops.READ_BACKUP, name, arguments), "spec", is_quiet=as_json)
-    plan = {key: value for key, value in found.items() if key not in ("spec", "content")}
+    items = agent.use_backups(ops.READ_BACKUP, name, arguments)
+    found = result_of(items, lambda item: item if "spec" in item else None, is_quiet=as_json)
+    shown = {key: value for key, value in found.items() if key not in ("spec", "content")}
     if not as_json:
-        print_stdout(*plan_lines(plan))
+        print_stdout(*plan_lines(found))
     if not dry_run:
-        if plan.get("exists") and not (yes or as_json):
+        if found["exists"] and not (yes or as_json):
             confirm(f"Stop {name}, set its data aside, and go back to this backup?")
         answer = begin_restore(agent, found, replaces=replace, is_quiet=as_json)
-        plan["generation"] = answer.get("generation")
-        if not detach:
-            plan |= finish_restore(agent, answer, timeout_s, as_json=as_json)
-        plan["missing"] = missing_steps(agent, found, secret_file)
+        shown["generation"] = answer["generation"]
+        finished = None if detach else finish_restore(agent, found, answer, timeout_s, as_json=as_json)
+        if finished is not None:
+            shown |= {"set_aside": finished["set_aside"], "snapshots": finished.get("snapshots", [])}
+        shown["missing"] = missing = missing_steps(agent, found, secret_file)
         if not as_json:
-            print_stdout(*restored_lines(plan))
+            print_stdout(*restored_lines(found, finished, missing))
     if as_json:
-        print_json(plan)
+        print_json(shown)

@@ -3,131 +3,147 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
 from gary.cli.connection.client import Answer
-from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.backups.after_restore import Step
+    from gary.protocol.replies.backups import (
+        BackupContents,
+        BackupReply,
+        BackupsReply,
+        ReplacedData,
+        RestorePlan,
+        RestoreStatus,
+    )
 
 _UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
 """Each unit of an age, with its length in seconds and the smallest amount for which it is used."""
 
 
-def _time(value: object) -> str:
-    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(value)) if isinstance(value, int) else ""
+def _time(value: int | None) -> str:
+    return "" if value is None else time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(value))
 
 
-def age(seconds: object) -> str:
-    if not isinstance(seconds, int):
+def age(seconds: int | None) -> str:
+    if seconds is None:
         return ""
     return next((f"{seconds // size} {unit} ago" for unit, size, least in _UNITS if seconds >= least * size), "")
 
 
-def _part_lines(answer: Answer) -> list[str]:
+def _part_lines(answer: BackupContents) -> list[str]:
     lines = []
-    for part in rows_of(answer, "parts"):
-        kind, name = cell(part.get("kind")), cell(part.get("name"))
+    for part in answer["parts"]:
+        kind, name = part["kind"], part["name"]
         what = {"dump": "dump", "anonymous": f"anonymous volume at {name}"}.get(kind, f"{kind} {name}")
-        lines.append(f"  {', '.join(as_strings(part.get('slots')))}: {what}, {format_size(part.get('size_bytes'))}")
+        lines.append(f"  {', '.join(part['slots'])}: {what}, {format_size(part['size_bytes'])}")
     return lines
 
 
-def left_out_lines(answer: Answer) -> list[str]:
-    return [f"not in the backup: {line}" for line in as_strings(answer.get("left_out"))]
+def left_out_lines(answer: BackupContents) -> list[str]:
+    return [f"not in the backup: {line}" for line in answer["left_out"]]
 
 
-def backup_lines(result: Answer) -> list[str]:
-    name, id = cell(result.get("name")), cell(result.get("id"))
-    size, removed = format_size(result.get("size_bytes")), result.get("removed_backups")
+def backup_lines(result: BackupReply) -> list[str]:
+    name, id = result["name"], result["id"]
+    size, removed = format_size(result["size_bytes"]), result["removed_backups"]
     return [
-        f"{name}: backup {id} is complete, {size} in {result.get('repository')}",
+        f"{name}: backup {id} is complete, {size} in {result['repository']}",
         *_part_lines(result),
-        *(f"  {row.get('slot')} was stopped for {row.get('seconds')} s" for row in rows_of(result, "stopped")),
+        *(f"  {row['slot']} was stopped for {row['seconds']} s" for row in result["stopped"]),
         *([f"removed {removed} old backup{'' if removed == 1 else 's'}"] if removed else []),
     ]
 
 
-def backups_table(answer: Answer) -> RenderableType:
+def backups_table(answer: BackupsReply) -> RenderableType:
     table = TextTable("ID", "STARTED", "AGE", "SIZE", "CLUSTER", spare=("SIZE", "AGE"))
-    for row in rows_of(answer, "backups"):
-        cluster = "this one" if row.get("is_from_this_cluster") else cell(row.get("cluster"))
-        started, size = _time(row.get("started_at")), format_size(row.get("size_bytes"))
-        table.add(cell(row.get("id")), started, age(row.get("age_s")), size, cluster)
+    for row in answer["backups"]:
+        cluster = "this one" if row["is_from_this_cluster"] else row["cluster"]
+        started, size = _time(row["started_at"]), format_size(row["size_bytes"])
+        table.add(row["id"], started, age(row["age_s"]), size, cluster)
     return table
 
 
-def plan_lines(plan: Answer) -> list[str]:
-    origin = "" if plan.get("is_from_this_cluster") else ", from another cluster"
-    when = f"{_time(plan.get('started_at'))} ({age(plan.get('age_s'))})"
-    drill = shell_command("gary drill {} --backup {}", str(plan.get("name")), str(plan.get("id")))
+def plan_lines(plan: RestorePlan) -> list[str]:
+    origin = "" if plan["is_from_this_cluster"] else ", from another cluster"
+    when = f"{_time(plan['started_at'])} ({age(plan['age_s'])})"
+    drill = shell_command("gary drill {} --backup {}", plan["name"], plan["id"])
     return [
-        f"{cell(plan.get('name'))}: backup {cell(plan.get('id'))} of {when}{origin}",
+        f"{plan['name']}: backup {plan['id']} of {when}{origin}",
         *_part_lines(plan),
         *left_out_lines(plan),
-        *(f"{slot} gets another host, because its own is down" for slot in as_strings(plan.get("released"))),
-        *([f"warning: the repository is damaged; test this backup first: {drill}"] if plan.get("damage") else []),
+        *(f"{slot} gets another host, because its own is down" for slot in plan["released"]),
+        *([f"warning: the repository is damaged; test this backup first: {drill}"] if plan["damage"] else []),
     ]
 
 
-def _kept_lines(restore: Answer, label: str) -> list[str]:
+def _kept_lines(restore: RestoreStatus, label: str) -> list[str]:
     """Return a line for each volume, path and snapshot that has data which the restore has replaced."""
-    kept = [(row, f"snapshot {row.get('id')} of {row.get('slot')}") for row in rows_of(restore, "snapshots")]
-    kept += [(row, cell(row.get("name"))) for row in rows_of(restore, "set_aside")]
-    return [
-        f"{'data of an unfinished restore' if row.get('is_partial') else label} on {row.get('node_name')}: {name}"
-        for row, name in kept
-    ]
+
+    def line(row: ReplacedData, name: str) -> str:
+        return f"{'data of an unfinished restore' if row['is_partial'] else label} on {row['node_name']}: {name}"
+
+    snapshots = [line(row, f"snapshot {row['id']} of {row['slot']}") for row in restore.get("snapshots", ())]
+    return [*snapshots, *(line(row, row["name"]) for row in restore["set_aside"])]
 
 
-def restored_lines(plan: Answer) -> list[str]:
-    name = cell(plan.get("name"))
-    if "set_aside" in plan:
-        lines = [f"{name}: restored from backup {cell(plan.get('id'))}"]
-    else:
+def restored_lines(plan: RestorePlan, finished: RestoreStatus | None, missing: Sequence[Step]) -> list[str]:
+    name = plan["name"]
+    if finished is None:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
-    lines += [f"  {line}" for line in _kept_lines(plan, "previous data")]
-    if missing := rows_of(plan, "missing"):
+    else:
+        lines = [f"{name}: restored from backup {plan['id']}"]
+        lines += [f"  {line}" for line in _kept_lines(finished, "previous data")]
+    if missing:
         lines += ["", "Still missing:"]
     for step in missing:
-        lines += [f"- {step.get('what')}:", f"    {step.get('command')}"]
+        lines += [f"- {step['what']}:", f"    {step['command']}"]
     return lines
 
 
 def last_backup_line(status: Answer) -> str:
-    backup = as_mapping(status.get("backup"))
-    if not (last := as_mapping(backup.get("last"))):
-        return f"Last backup: none; to make one now, run: {shell_command('gary backup {}', status.get('name'))}"
-    upcoming = f"; next at {at}" if (at := _time(backup.get("next_at"))) else ""
-    return f"Last backup: {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}{upcoming}"
+    backup = status.get("backup")
+    if backup is None or (last := backup["last"]) is None:
+        return f"Last backup: none; to make one now, run: {shell_command('gary backup {}', status['name'])}"
+    upcoming = f"; next at {at}" if (at := _time(backup["next_at"])) else ""
+    return f"Last backup: {age(last['age_s'])}, {format_size(last['size_bytes'])}{upcoming}"
 
 
 def needs_backup_details(status: Answer) -> bool:
     """Whether ``status_lines`` has more to say than ``last_backup_line``."""
-    backup, restore = as_mapping(status.get("backup")), as_mapping(status.get("restore"))
-    findings = *map(backup.get, ("is_overdue", "is_paused", "failure", "warning")), restore.get("waiting")
-    return any((*findings, _kept_lines(restore, ""), as_mapping(backup.get("check")).get("damage")))
+    if (backup := status.get("backup")) is None:
+        return False
+    check, restore = backup["check"], status.get("restore")
+    findings = backup["is_overdue"], backup["is_paused"], backup["failure"], backup["warning"]
+    return any((*findings, check and check["damage"], restore and (restore["waiting"] or _kept_lines(restore, ""))))
 
 
 def status_lines(status: Answer) -> list[str]:
     """Return the lines about backups for ``gary status``, or none if the application has no backup settings."""
-    if not (backup := as_mapping(status.get("backup"))):
+    if (backup := status.get("backup")) is None:
         return []
-    last, restore = as_mapping(backup.get("last")), as_mapping(status.get("restore"))
-    good = f"{cell(last.get('id'))}, {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
-    check = as_mapping(backup.get("check"))
-    resume = shell_command("gary start {} --resume", status.get("name"))
-    upcoming = f"paused by a restore; to resume: {resume}" if backup.get("is_paused") else _time(backup.get("next_at"))
+    last, check = backup["last"], backup["check"]
+    good = "none" if last is None else f"{last['id']}, {age(last['age_s'])}, {format_size(last['size_bytes'])}"
+    checked = "none" if check is None else f"{age(check['age_s']) or 'none'}{' (DAMAGED)' if check['damage'] else ''}"
+    resume = shell_command("gary start {} --resume", status["name"])
+    upcoming = f"paused by a restore; to resume: {resume}" if backup["is_paused"] else _time(backup["next_at"])
     lines = [
-        f"repository: {cell(backup.get('repository'))}",
-        f"last complete: {good if last else 'none'}{' (OVERDUE)' if backup.get('is_overdue') else ''}",
-        f"last check: {age(check.get('age_s')) or 'none'}{' (DAMAGED)' if check.get('damage') else ''}",
+        f"repository: {backup['repository']}",
+        f"last complete: {good}{' (OVERDUE)' if backup['is_overdue'] else ''}",
+        f"last check: {checked}",
         f"next: {upcoming or 'not scheduled'}",
-        *([f"FAILED: {backup['failure']}"] if backup.get("failure") else []),
-        *([f"warning: {backup['warning']}"] if backup.get("warning") else []),
+        *([f"FAILED: {backup['failure']}"] if backup["failure"] else []),
+        *([f"warning: {backup['warning']}"] if backup["warning"] else []),
     ]
-    if waiting := ", ".join(as_strings(restore.get("waiting"))):
-        lines.append(f"restoring backup {cell(restore.get('backup'))}: waiting for {waiting}")
+    if (restore := status.get("restore")) is None:
+        return lines
+    if waiting := ", ".join(restore["waiting"]):
+        lines.append(f"restoring backup {restore['backup']}: waiting for {waiting}")
     return [*lines, *_kept_lines(restore, "data from before the restore,")]

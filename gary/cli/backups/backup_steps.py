@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
 
 from gary.cli.connection.client import Answer, Client
 from gary.cli.deploy.deploy_steps import INTERRUPTED_CHANGE, explain_ctrl_c, wait_and_report
 from gary.cli.deploy.deploy_wait import ProgressLines, status_or_error, status_unavailable_error
 from gary.cli.exit_codes import BadInput, NotConverged
-from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.status.replica_table import problem_lines
 from gary.cli.terminal import print_stderr, print_warnings, progress_steps
 from gary.model.errors import CommandError, ErrorCode, GaryError
@@ -20,6 +20,22 @@ from gary.spec.limits import INLINE_BYTES_MAX
 from gary.spec.repositories import repository
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.backups import (
+        BackupReply,
+        BackupsReply,
+        JobStep,
+        ReadBackupReply,
+        RestoreReply,
+        RestoreStatus,
+    )
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.drills import DrillReply
+
+    StreamItem = JobStep | Gap | BackupReply | BackupsReply | ReadBackupReply | RestoreReply | DrillReply
+
+Result = TypeVar("Result")
+Item = TypeVar("Item", bound="StreamItem")
 POLL_S = 0.5
 STUCK_S = 60.0
 """How long the status may be unavailable, or show a problem with a replica that waits for its data."""
@@ -42,31 +58,37 @@ def repository_arguments(address: str | None, secret_file: Path | None) -> dict[
     return {"repository": address, "secret": secret.decode()}
 
 
-def result_of(items: Iterable[Answer], key: str, *, is_quiet: bool) -> Answer:
-    """Show the progress in a streamed response, and return its last item, which must have ``key``."""
-    last: Answer = {}
+def result_of(items: Iterable[Item], as_result: Callable[[Item], Result | None], *, is_quiet: bool) -> Result:
+    """Show the progress in a streamed response, and return its last item, which ``as_result`` must accept."""
+    result = None
     with progress_steps() as report:
-        for last in items:
-            if "progress" in last and not is_quiet:
-                report(cell(last["progress"]))
-    if key not in last:
+        for item in items:
+            result = as_result(item)
+            if (step := _step_in(item)) is not None and not is_quiet:
+                report(step)
+    if result is None:
         raise CommandError(ErrorCode.UNAVAILABLE, "the response was cut off", "'gary status' shows the result")
-    return last
+    return result
 
 
-def begin_restore(agent: Client, found: Answer, *, replaces: bool, is_quiet: bool) -> Answer:
+def _step_in(item: StreamItem) -> str | None:
+    return item.get("progress")
+
+
+def begin_restore(agent: Client, found: ReadBackupReply, *, replaces: bool, is_quiet: bool) -> RestoreReply:
     """Create the external secrets that the cluster lacks, and deploy the spec of a backup. Return the response."""
-    name, spec = str(found["name"]), from_stored_json(found["spec"])
+    name, spec = found["name"], from_stored_json(found["spec"])
     values = {file.external: file.payload.data for file in external.external_files(spec) if file.payload}
     for secret, value in sorted(values.items()):
         if value is not None and not _has_secret(agent, secret):
             agent.call(ops.DEPLOY, spec=to_json(external.secret(secret, value)))
             print_stderr(f"created the external secret {secret}")
-    arguments = {"spec": found["spec"], "content": found.get("content") or None, "replace": replaces}
+    arguments = {"spec": found["spec"], "content": found["content"] or None, "replace": replaces}
     with explain_ctrl_c(INTERRUPTED_CHANGE, name):
-        answer = result_of(agent.use_backups(ops.RESTORE, name, arguments), "generation", is_quiet=is_quiet)
-    print_warnings(as_strings(answer.get("warnings")))
-    return {**answer, "restore": found["spec"]["restore"]["id"]}
+        items = agent.use_backups(ops.RESTORE, name, arguments)
+        answer = result_of(items, lambda item: item if "generation" in item else None, is_quiet=is_quiet)
+    print_warnings(answer["warnings"])
+    return answer
 
 
 def _has_secret(agent: Client, name: str) -> bool:
@@ -79,47 +101,50 @@ def _has_secret(agent: Client, name: str) -> bool:
     return True
 
 
-def finish_restore(agent: Client, answer: Answer, timeout_s: float, *, as_json: bool) -> Answer:
-    """Wait until all data is back, however long that takes, and then as for a deploy. Return what was set aside."""
-    app, started = str(answer.get("name")), time.monotonic()
+def finish_restore(
+    agent: Client, found: ReadBackupReply, answer: RestoreReply, timeout_s: float, *, as_json: bool
+) -> RestoreStatus:
+    """Wait until all data is back, however long that takes, and then as for a deploy. Return the last state."""
+    app, started = answer["name"], time.monotonic()
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
-        restore = _wait_for_data(agent, app, answer["restore"], is_quiet=as_json)
+        restore = _wait_for_data(agent, app, found["spec"]["restore"]["id"], is_quiet=as_json)
     wait_and_report(agent, answer, timeout_s, as_json, "", waited_s=time.monotonic() - started)
-    return {key: rows_of(restore, key) for key in ("set_aside", "snapshots")}
+    return restore
 
 
-def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> Answer:
+def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> RestoreStatus:
     view, fine_at = ProgressLines(), time.monotonic()
     while True:
         status, is_stuck = status_or_error(agent, app), time.monotonic() > fine_at + STUCK_S
         if isinstance(status, GaryError):
             if is_stuck:
                 raise status_unavailable_error(app, status, STUCK_S)
-        elif (restore := as_mapping(status.get("restore"))).get("id") != id:
+        elif (restore := status.get("restore")) is None or restore["id"] != id:
             if is_stuck:
                 raise NotConverged(f"{app}: a later change has replaced this restore.")
-        elif not restore.get("waiting"):
-            return restore
-        elif restore.get("failures") or is_stuck:
+        elif not restore["waiting"]:
+            finished: RestoreStatus = restore
+            return finished
+        elif restore["failures"] or is_stuck:
             raise _failed(app, status, restore)
         else:
             if not is_quiet:
                 view.update(status)
-            placed = set(restore["waiting"]) - set(restore.get("needs_host", ()))
-            if any(slot.get("slot") in placed and slot.get("state") == "starting" for slot in rows_of(status, "slots")):
+            placed = set(restore["waiting"]) - set(restore["needs_host"])
+            if any(slot["slot"] in placed and slot["state"] == "starting" for slot in status["slots"]):
                 fine_at = time.monotonic()
         time.sleep(POLL_S)
 
 
-def _failed(app: str, status: Answer, restore: Answer) -> NotConverged:
-    failures = rows_of(restore, "failures")
-    causes = [f"{cell(row.get('slot'))} on {cell(row.get('node_name'))}: {cell(row.get('reason'))}" for row in failures]
-    causes += [f"{slot} needs a host of its own; add one" for slot in as_strings(restore.get("needs_host"))]
+def _failed(app: str, status: Answer, restore: RestoreStatus) -> NotConverged:
+    failures = restore["failures"]
+    causes = [f"{row['slot']} on {row['node_name']}: {row['reason']}" for row in failures]
+    causes += [f"{slot} needs a host of its own; add one" for slot in restore["needs_host"]]
     advice = f"The agents keep trying. To follow them: {shell_command('gary status {} --watch', app)}"
-    if not all(row.get("is_retried") for row in failures):
+    if not all(row["is_retried"] for row in failures):
         advice = f"Gary has given up the load. Remove the cause, then run: {shell_command('gary restore {}', app)}"
     remove = shell_command("gary remove {}", app)
     way_back = f"To give up, run '{remove}' and deploy again; the services start with the data that is then in place."
-    waiting = ", ".join(as_strings(restore.get("waiting")))
+    waiting = ", ".join(restore["waiting"])
     lines = (f"  {line}" for line in causes or problem_lines(status))
     return NotConverged(f"{app}: the data of {waiting} is not restored.", *lines, advice, way_back)

@@ -71,12 +71,12 @@ def drill(
     checks, name = list(map(_check, check or ())), application(client(context), app)
     items = client(context).stream(ops.DRILL, app=name, backup=backup, checks=checks, keep=keep, timeout_s=timeout_s)
     try:
-        report = result_of(items, "passed", is_quiet=as_json)
+        report = result_of(items, lambda item: item if "passed" in item else None, is_quiet=as_json)
     except KeyboardInterrupt:
         print_stderr("interrupted; the agent removes the drill's instance and its data")
         raise
     (print_json if as_json else print_report)(report)
-    if keep and not report.get("is_kept"):
+    if keep and not report["is_kept"]:
         print_stderr("the instance is not kept, because it did not get all its data")
     if not report["passed"]:
         raise typer.Exit(FAILED)

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.streamed_result import streamed_result
+from gary.cli.connection.streamed_result import final_result
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stderr, print_stdout, progress_message, show
@@ -38,12 +38,14 @@ def export_data(
     try:
         with progress_message(f"looking for the data of {app}"):
             items = client(context).stream(ops.EXPORT_DATA, application=app, **{"from": hosts})
-            result = streamed_result(items, "data", "the data was exported", as_json=as_json)
+            result = final_result(
+                items, lambda item: item if "data" in item else None, "the data was exported", as_json=as_json
+            )
     except KeyboardInterrupt:
         print_stderr("interrupted; the export may be incomplete, so run the command again before you use the data")
         raise
     if not as_json:
         show(data_table(result))
         print_stdout(*next_steps(app, result))
-        for warning in result.get("warnings", ()):
+        for warning in result["warnings"]:
             print_stderr(f"warning: {warning}")

@@ -4,10 +4,9 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, split_service
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
+from gary.cli.terminal import confirm, print_result, print_stderr, print_stdout, progress_message
 from gary.protocol import operations as ops
 
 
@@ -43,21 +42,20 @@ def promote(
 
     (app, slot), agent = split_service(name), client(context)
     with progress_message(f"looking for copies of {app}/{slot}"):
-        state: Answer = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
+        state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
     if not as_json:
         print_stdout(*promotion_lines(app, state))
     if warning := state.get("warning"):
         print_stderr(f"warning: {warning}")
-    risk = state.get("risk")
+    risk = state["risk"]
     if risk and (force or dry_run):
         print_stderr(f"warning: {risk}" + ("" if force else "; promoting needs --force"))
-    if not dry_run:
-        if (force or not risk) and not (yes or as_json):
-            confirm(f"Start {app}/{slot} on {state.get('to')}?")
-        state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force)
-        hint = "if the old host is switched off, add --force" if state.get("is_elected") else "see 'gary status'"
-        state = finish_operation(agent, app, state, START_S_MAX, "promote", hint, is_quiet=as_json)
-        if not as_json:
-            print_stdout(f"{slots_of(state)} of {app} runs on {state.get('to')}")
-    if as_json:
-        print_json(state)
+    if dry_run:
+        print_result(state, as_json=as_json)
+        return
+    if (force or not risk) and not (yes or as_json):
+        confirm(f"Start {app}/{slot} on {state['to']}?")
+    begun = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force)
+    hint = "if the old host is switched off, add --force" if begun["is_elected"] else "see 'gary status'"
+    done = finish_operation(agent, app, begun, START_S_MAX, "promote", hint, is_quiet=as_json)
+    print_result({**begun, **done}, f"{slots_of(done)} of {app} runs on {done['to']}", as_json=as_json)

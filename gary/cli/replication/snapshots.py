@@ -38,22 +38,20 @@ def snapshots(
     if as_json:
         print_json(answer)
         return
-    from gary.cli.output.cells import as_strings
     from gary.cli.replication.replication_output import snapshots_table
 
     show(snapshots_table(answer))
-    if unreachable := ", ".join(as_strings(answer.get("unreachable"))):
+    if unreachable := ", ".join(answer["unreachable"]):
         print_stderr(f"not shown: the snapshots on {unreachable}, which cannot be reached")
 
 
 def _remove(agent: Client, app: str, slot: str, id: str, *, asks: bool, as_json: bool) -> None:
-    from gary.cli.output.cells import as_strings
     from gary.cli.replication.replication_output import snapshot_phrase
 
     found = agent.call(ops.REMOVE_SNAPSHOT, app=app, slot=slot, id=id, dry_run=True)
-    hosts = list(as_strings(found.get("remaining")))
+    hosts = found["remaining"]
     if asks:
-        confirm(f"Delete {snapshot_phrase(found)} for good? It has {found.get('kept_for')}.")
+        confirm(f"Delete {snapshot_phrase(found)} for good? It has {found['kept_for']}.")
     with progress_message("removing the snapshot"):
         for _ in hosts:
             found = agent.call(ops.REMOVE_SNAPSHOT, app=app, slot=slot, id=id)

@@ -4,11 +4,11 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Yes, client, split_service
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_stdout
+from gary.cli.terminal import confirm, print_json, print_result, print_stdout
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 
@@ -64,12 +64,12 @@ def _move(agent: Client, app: str, slot: str, to: str, *, is_dry_run: bool, wait
     from gary.cli.volumes.move_steps import begin_move, finish_move
 
     state = begin_move(agent, app, slot, to, is_dry_run=is_dry_run)
-    is_unchanged = state.get("step") == "unchanged"
+    if "id" not in state:
+        print_result(state, f"{slots_of(state)} is already on {state['to']}", as_json=as_json)
+        return
     if not as_json:
-        print_stdout(
-            *([f"{slots_of(state)} is already on {state.get('to')}"] if is_unchanged else plan_lines(app, state))
-        )
-    if waits and not is_unchanged:
+        print_stdout(*plan_lines(app, state))
+    if waits:
         state = finish_move(agent, app, state, is_quiet=as_json)
         if not as_json:
             print_stdout(*result_lines(app, state))
@@ -81,15 +81,15 @@ def _cancel(agent: Client, app: str, slot: str, *, is_forced: bool, waits: bool,
     from gary.cli.volumes.move_output import slots_of, step_line
     from gary.cli.volumes.move_steps import follow_move
 
-    state: Answer = agent.call(ops.CANCEL_MOVE, app=app, slot=slot, force=is_forced)
+    state = agent.call(ops.CANCEL_MOVE, app=app, slot=slot, force=is_forced)
     if waits:
         state = follow_move(agent, app, state, is_quiet=as_json)
-    if state.get("step") == "done":
-        message = f"cannot cancel the move: {slots_of(state)} already runs on {state.get('to')}"
+    if state["step"] == "done":
+        message = f"cannot cancel the move: {slots_of(state)} already runs on {state['to']}"
         raise CommandError(ErrorCode.CONFLICT, message, "'gary move' with --to moves it back")
     if as_json:
         print_json(state)
-    elif state.get("step") == "failed":
-        print_stdout(f"cancelled the move; {slots_of(state)} stays on {state.get('from')}")
+    elif state["step"] == "failed":
+        print_stdout(f"cancelled the move; {slots_of(state)} stays on {state['from']}")
     else:
         print_stdout(step_line(app, state))

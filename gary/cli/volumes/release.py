@@ -45,8 +45,8 @@ def release(
     if as_json:
         print_json(answer)
         return
-    print_stdout(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
-    for left in answer.get("left", ()):
+    print_stdout(f"released {app}/{answer['released']}" + (f" to {answer['to']}" if answer["to"] else ""))
+    for left in answer["left"]:
         print_stdout(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
     for note in answer.get("notes", ()):
         print_stderr(f"note: {note}")

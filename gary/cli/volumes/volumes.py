@@ -48,7 +48,7 @@ def volumes(
     from gary.cli.volumes.volumes_output import volumes_table
 
     show(volumes_table(answer))
-    for runtime, reason in answer.get("failures", {}).items():
+    for runtime, reason in answer["failures"].items():
         print_stderr(f"cannot list the volumes of the {runtime} engine: {reason}")
     if failure := answer.get("stores_failure"):
         print_stderr(f"cannot list the replicated data: {failure}")

@@ -2,28 +2,31 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from rich.console import RenderableType
 
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import cell, rows_of
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.volumes import HostData, VolumesReply
 
-def volumes_table(answer: Answer) -> RenderableType:
+
+def volumes_table(answer: VolumesReply) -> RenderableType:
     """Return the table of this host's volumes, with the replica that each belongs to, its state and its size."""
     table = TextTable("VOLUME", "OF", "STATE", "SIZE", prose=("VOLUME",), spare=("SIZE",))
-    for row in rows_of(answer, "volumes"):
-        owner = "/".join(cell(row[key]) for key in ("deployment", "slot") if row.get(key))
-        state = "in use" if row.get("in_use") else "kept" if row.get("needed_by") else _unused(row)
-        table.add(cell(row.get("name")), owner, state, format_size(row.get("size_bytes")))
-    for row in rows_of(answer, "stores"):
-        state = _unused(row) if not row.get("is_needed") else "replicated" if row.get("has_live_data") else "copy"
-        state = "damaged" if row.get("is_set_aside") else state
-        size = format_size(row.get("size_bytes") or row.get("image_bytes"))
-        table.add(cell(row.get("name")), f"{cell(row.get('deployment'))}/{cell(row.get('slot'))}", state, size)
+    for row in answer["volumes"]:
+        owner = "/".join(filter(None, (row["deployment"], row["slot"])))
+        state = "in use" if row["in_use"] else "kept" if row["needed_by"] else _unused(row)
+        table.add(row["name"], owner, state, format_size(row["size_bytes"]))
+    for store in answer["stores"]:
+        state = _unused(store) if not store["is_needed"] else "replicated" if store["has_live_data"] else "copy"
+        state = "damaged" if store["is_set_aside"] else state
+        size = format_size(store["size_bytes"] or store["image_bytes"])
+        table.add(store["name"], f"{store['deployment']}/{store['slot']}", state, size)
     return table
 
 
-def _unused(row: Answer) -> str:
-    return "newest" if row.get("is_newest") else "left"
+def _unused(row: HostData) -> str:
+    return "newest" if row["is_newest"] else "left"

@@ -17,12 +17,33 @@ from gary.spec import Backup, Network, Restore, Service, Spec, to_json
 from gary.spec.domains import domain_labels
 from gary.spec.repositories import secret_file
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_status, gary
 
 PARTS = [{"kind": "volume", "name": "shop_data", "slots": ["db/1"], "size_bytes": 2048}]
 SETTINGS = Backup("/srv/backups", secret_file("backup", value=b"RESTIC_PASSWORD=hunter2"))
 SPEC = Spec("shop", (Service("db", image="db"),), backup=SETTINGS, restore=Restore("0000000a", "3fa9c2d1"))
-FOUND = {"name": "shop", "id": "3fa9c2d1", "started_at": 0, "age_s": 7200, "parts": PARTS, "spec": to_json(SPEC)}
+BACKUP = {
+    "name": "shop",
+    "id": "3fa9c2d1",
+    "started_at": 0,
+    "repository": "/srv/backups",
+    "size_bytes": 2048,
+    "parts": PARTS,
+    "left_out": [],
+}
+FOUND = {
+    **BACKUP,
+    "age_s": 7200,
+    "cluster": "0a0a0a0a",
+    "is_from_this_cluster": False,
+    "exists": False,
+    "pauses_schedule": False,
+    "released": [],
+    "missing_applications": [],
+    "damage": "",
+    "content": "",
+    "spec": to_json(SPEC),
+}
 
 
 @pytest.fixture(autouse=True)
@@ -31,7 +52,7 @@ def _no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_backup_shows_its_steps_its_parts_and_what_it_lacks(agent: AgentDouble, commands: PreparedCommands) -> None:
-    made = {"name": "shop", "id": "3fa9c2d1", "repository": "/srv/backups", "size_bytes": 2048, "parts": PARTS}
+    made = {**BACKUP, "removed_backups": 0, "warnings": []}
     made |= {"stopped": [{"slot": "db/1", "seconds": 1.5}], "left_out": ["/tmp of db: it is in memory"]}
     commands.answers = {"backup": [{"progress": "opening the repository"}, made]}
     result = gary(agent, "backup", "shop")
@@ -56,12 +77,12 @@ def test_a_dry_run_changes_nothing_and_hides_the_spec(agent: AgentDouble, comman
 
 
 def test_a_failed_load_ends_the_wait_with_its_reason(agent: AgentDouble, commands: PreparedCommands) -> None:
-    waiting = {"id": "0000000a", "waiting": ["db/1"]}
+    waiting = {"id": "0000000a", "backup": "3fa9c2d1", "waiting": ["db/1"], "needs_host": [], "set_aside": []}
     failure = {"slot": "db/1", "node_name": "n1", "reason": "the command exited with code 3", "is_retried": False}
     commands.answers = {
         "read_backup": [FOUND],
-        "restore": [{"name": "shop", "generation": 2}],
-        "status": [{"state": "whole"}, {"restore": waiting}, {"restore": {**waiting, "failures": [failure]}}],
+        "restore": [{**DEPLOYED, "generation": 2}],
+        "status": [WHOLE, *(a_status("converging", restore={**waiting, "failures": each}) for each in ([], [failure]))],
     }
     result = gary(agent, "restore", "shop")
     assert result.exit_code == 1
@@ -83,7 +104,7 @@ def test_a_restore_from_another_cluster_lists_only_what_is_missing(is_prepared: 
     spec = replace(
         SPEC, services=(replace(web, networks=("proxy",)),), networks=(Network("proxy", external_name="proxy"),)
     )
-    found = {"spec": to_json(spec), "repository": "/srv/backups", "missing_applications": ["blog"]}
+    found = {**FOUND, "spec": to_json(spec), "missing_applications": ["blog"]}
     nodes = [{"address": f"192.0.2.{n}:7946", "status": "alive", "only_votes": n == 2} for n in (1, 2)]
     answer = {"nodes": nodes, "has_proxy": is_prepared, "receivers": [{}] * is_prepared}
     client: Any = SimpleNamespace(call=lambda operation, **arguments: answer)

@@ -9,19 +9,32 @@ import pytest
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
 
+PASSED = {
+    "passed": True,
+    "name": "shop",
+    "instance": "shop-drill",
+    "node_name": "n1",
+    "source": "copy",
+    "backup": None,
+    "data_age_s": 5,
+    "healthy_after_s": 1.5,
+    "is_kept": False,
+    **{key: [] for key in ("failures", "volumes", "checks", "left_out", "not_checked", "logs")},
+}
+
 
 @pytest.mark.parametrize(
     ("line", "backup"),
     [("shop", None), ("shop --backup", "newest"), ("--backup shop", "newest"), ("shop --backup 3fa9c2d1", "3fa9c2d1")],
 )
 def test_the_backup_id_is_optional(agent: AgentDouble, commands: PreparedCommands, line: str, backup: str) -> None:
-    commands.answers = {"drill": [{"passed": True}]}
+    commands.answers = {"drill": [PASSED]}
     assert gary(agent, "drill", *line.split()).exit_code == 0
     assert commands.given[-1][1]["backup"] == backup
 
 
 def test_a_check_runs_in_a_shell_unless_it_is_a_json_array(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"drill": [{"passed": True}]}
+    commands.answers = {"drill": [PASSED]}
     gary(agent, "drill", "shop", "--check", "db=[ a = a ]", "--check", 'db/2=["count"]')
     assert commands.given[-1][1]["checks"] == [
         {"service": "db", "command": ["/bin/sh", "-c", "[ a = a ]"]},
@@ -31,9 +44,11 @@ def test_a_check_runs_in_a_shell_unless_it_is_a_json_array(agent: AgentDouble, c
 
 
 def test_a_failed_drill_has_a_report_and_exits_with_1(agent: AgentDouble, commands: PreparedCommands) -> None:
-    check = {"service": "db", "command": ["count"], "drill": {"output": "0\n"}, "live": {"output": "12\x1b\n"}}
-    volume = {"name": "shop_data", "slot": "db/1", "size_bytes": 2048, "files": 0, "live_files": None}
-    report = {"name": "shop", "passed": False, "failures": ["why"], "checks": [check], "volumes": [volume]}
+    outcomes = {"drill": {"output": "0\n", "error": ""}, "live": {"output": "12\x1b\n", "error": ""}}
+    check = {"service": "db", "command": ["count"], **outcomes, "failure": "why"}
+    volume = {"name": "shop_data", "slot": "db/1", "size_bytes": 2048, "files": 0}
+    volume |= {"live_size_bytes": None, "live_files": None, "unavailable": None}
+    report = {**PASSED, "passed": False, "failures": ["why"], "checks": [check], "volumes": [volume]}
     commands.answers = {"drill": [{"progress": "choosing a host"}, report]}
     shown, as_json = gary(agent, "drill", "shop"), gary(agent, "drill", "shop", "--json")
     lines = {" ".join(line.split()) for line in shown.stdout.splitlines()}

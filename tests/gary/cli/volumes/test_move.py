@@ -17,7 +17,11 @@ MOVE = {
     "from": "n1",
     "to": "n3",
     "step": "copying",
+    "reason": "",
+    "down": [],
     "size_bytes": 2048,
+    "copied_bytes": None,
+    "set_aside": [],
     "data": [{"kind": "volume", "name": "shop_data", "slot": "db/1", "volume": "shop_data", "size_bytes": 2048}],
     "left_out": [{"slot": "db/1", "name": "/tmp", "reason": "it is in memory"}],
 }
@@ -38,7 +42,7 @@ def test_each_step_is_shown_once_and_the_result_says_where_the_old_data_is(
 ) -> None:
     away = CommandError(ErrorCode.UNAVAILABLE, "no member is reachable")
     commands.answers = {
-        "move": [{"step": "planning"}, MOVE],
+        "move": [{"step": "planning", "slots": ["db/1"]}, MOVE],
         "moves": [at("copying"), away, at("stopped"), at("stopped", down=["n3"]), at("starting"), at("done")],
     }
     result = gary(agent, "move", "shop/db")
@@ -108,7 +112,7 @@ GROUP = {**MOVE, "slots": ["db/1", "reader/1"]}
 def test_leave_with_move_data_drains_moves_each_group_once_and_leaves(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
-    drained = {"name": "n1", "drained": True, "staying": STAYING}
+    drained = {"name": "n1", "drained": True, "staying": STAYING, "withheld": []}
     commands.answers = EMPTY_CLUSTER | {
         "drain": [drained],
         "move": [GROUP, MOVE],
@@ -124,7 +128,7 @@ def test_a_move_that_is_refused_does_not_stop_the_others_but_fails_the_command(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     refused = CommandError(ErrorCode.REFUSED, "cannot move uploads/1: no space")
-    drained = {"name": "n1", "drained": True, "staying": STAYING[::-1]}
+    drained = {"name": "n1", "drained": True, "staying": STAYING[::-1], "withheld": []}
     commands.answers = EMPTY_CLUSTER | {"drain": [drained], "move": [refused, GROUP], "moves": at("done")}
     result = gary(agent, "leave", "--move-data")
     assert (result.exit_code, "moved db/1" in result.stdout) == (1, True)
