@@ -60,7 +60,7 @@ def url_lines(status: Answer) -> list[str]:
     return [f"{cell(row.get('service'))} at https://{cell(row.get('domain'))}" for row in rows_of(status, "domains")]
 
 
-def address_lines(status: Answer, endpoints: Answer) -> list[str]:
+def address_lines(status: Answer, endpoints: Answer | None) -> list[str]:
     """Return lines with the hosts and ports at which an application's published ports can be reached.
 
     ``endpoints`` is the agent's response to the ``endpoints`` operation. A port that has a floating address is shown
@@ -77,7 +77,7 @@ def address_lines(status: Answer, endpoints: Answer) -> list[str]:
     ]
     lines += [
         f"{cell(row.get('slot'))} on {cell(row.get('node_name'))} at {cell(row.get('address'))}:{_port(row)}"
-        for row in rows_of(endpoints, "endpoints")
+        for row in rows_of(endpoints or {}, "endpoints")
         if (cell(row.get("service")), _port(row)) not in floating
     ]
     if len(lines) <= _ADDRESSES_SHOWN:

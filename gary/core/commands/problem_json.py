@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey
-from gary.core.commands.replies.status_json import is_converged, with_last_known_names
+from gary.core.commands.replies.convergence import is_converged
+from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.rebalancing import advertised_relocations
@@ -18,11 +19,15 @@ from gary.core.deployments.status.group_health import awaits_restart
 from gary.core.deployments.status.problems import Naming, Problem, host_problems, of_version, problems
 from gossip import Status
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.problems import ProblemRow
+    from gary.protocol.replies.status import Verdict
+
 PROBLEMS_MAX = 20
 Labels = tuple[tuple[str, str], ...]
 
 
-def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> Json:
+def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> Verdict:
     """Return the deployment's overall state and its first problems. ``surveys`` adds what only other members know.
 
     Released clients take every entry of ``problems`` for a cause of ``degraded``, so the rest is in ``other_problems``.
@@ -33,13 +38,26 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     may_be_outdated = not deployment.sync.is_synced and not state.is_shared_resource
     awaits_replication = bool(surveys) and awaits_restart(state, here.cluster.alive)
     converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
-    return {
+    reply: Verdict = {
         "state": "degraded" if degrading else "whole" if converged else "converging",
         "converged": converged,
-        "problems": [problem.to_json(names) for problem in degrading[:PROBLEMS_MAX]],
-        "other_problems": [problem.to_json(names) for problem in others[:PROBLEMS_MAX]],
-        **({"is_drill": True} if state.drill else {}),
+        "problems": [_row(problem, names) for problem in degrading[:PROBLEMS_MAX]],
+        "other_problems": [_row(problem, names) for problem in others[:PROBLEMS_MAX]],
     }
+    if state.drill:
+        reply["is_drill"] = True
+    return reply
+
+
+def _row(problem: Problem, names: Naming) -> ProblemRow:
+    row: ProblemRow = {
+        "node": problem.node or None,
+        "node_name": names(problem.node) if problem.node else None,
+        "code": str(problem.code),
+        "cause": problem.cause,
+        "fix": problem.fix,
+    }
+    return {**row, "title": problem.title} if problem.title else row
 
 
 def _names(here: CommandedNode, deployment: Deployment) -> Naming:
@@ -58,13 +76,13 @@ def _problems(here: CommandedNode, deployment: Deployment, surveys: Sequence[Sur
     )
 
 
-def host_problem_rows(here: CommandedNode) -> list[Json]:
+def host_problem_rows(here: CommandedNode) -> list[ProblemRow]:
     """Return the problems of all live hosts."""
     view, names = here.cluster.view(State()), here.cluster.display_name
     nodes = sorted({*view.faults, *view.unreachable}, key=lambda node: (names(node), node))
     faults = (problem for node in nodes for problem in host_problems(node, view, names))
     versions = (of_version(*each) for each in sorted(here.cluster.refused.items()) if each[0] in view.alive)
-    return [problem.to_json(names) for problem in (*faults, *versions)]
+    return [_row(problem, names) for problem in (*faults, *versions)]
 
 
 def problem_gauges(here: CommandedNode) -> dict[str, Counter[Labels]]:

@@ -1,6 +1,6 @@
 """What ``gary what-if`` needs to know about one application. Nodes are given by their IDs."""
 
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 
 class FitnessFacts(TypedDict):
@@ -62,7 +62,7 @@ class CopyFacts(TypedDict):
     """A copy that ``is_recent`` may take over without an operator, if the mode allows."""
 
     node: str
-    age_s: int | None
+    age_s: int
     is_recent: bool
     fitness: FitnessFacts
 
@@ -80,4 +80,14 @@ class ReplicatedFacts(TypedDict):
     uncopied: str
 
 
-PlacementReply = dict[str, Any]
+class PlacementReply(TypedDict):
+    """``host_addresses``: for each service, the nodes at whose own addresses clients reach it."""
+
+    name: str
+    members: list[str]
+    unwritable: list[str]
+    services: list[ServiceFacts]
+    slots: list[SlotFacts]
+    addresses: list[AddressFacts]
+    host_addresses: dict[str, list[str]]
+    groups: list[ReplicatedFacts]

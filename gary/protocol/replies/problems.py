@@ -12,3 +12,7 @@ class ProblemRow(TypedDict):
     cause: str
     fix: str
     title: NotRequired[str]
+
+
+class WithProblems(TypedDict):
+    problems: list[ProblemRow]

@@ -1,6 +1,6 @@
 """What one member tells another about its own part of a deployment. The status is built from these reports."""
 
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 
 class PortRow(TypedDict):
@@ -53,4 +53,24 @@ class ReportedContent(TypedDict):
     engine_id: NotRequired[str]
 
 
-ReportReply = dict[str, Any]
+class ReportReply(TypedDict, total=False):
+    """A malformed report counts as an empty one.
+
+    ``restarts``, ``reasons``, ``restoring`` and ``declined`` are by slot, and ``assessments`` by ``NODE/SLOT``.
+    ``declined`` counts nodes by their reason. ``sizes`` has the bytes of each volume.
+    """
+
+    containers: list[ReportedContainer]
+    restarts: dict[str, int]
+    reasons: dict[str, str]
+    assessments: dict[str, str]
+    declined: dict[str, dict[str, int]]
+    address: str
+    trouble: str
+    sizes: dict[str, int]
+    restoring: dict[str, str]
+    one_offs: list[str]
+    replicas: list[ReportedReplica]
+    failures: list[FailureSummary]
+    content: dict[str, ReportedContent]
+    waiting: dict[str, list[str]]  # Only from Gary 0.17.

@@ -1,19 +1,26 @@
 """The replies of ``gary ps``, ``status``, ``promises`` and ``endpoints``. Times are Unix times."""
 
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
-from gary.protocol.replies.problems import ProblemRow
+from gary.protocol.replies.access import GrantRow
+from gary.protocol.replies.backups import BackupSummary, StatusOfBackups
+from gary.protocol.replies.common import Fields
+from gary.protocol.replies.deploy import ViolationRow
+from gary.protocol.replies.drills import DrillRow, StatusOfDrills
+from gary.protocol.replies.problems import ProblemRow, WithProblems
+from gary.protocol.replies.replication import GroupRow, SummaryOfGroups
 from gary.protocol.replies.reports import FailureSummary, PortRow, ReportedReplica
+from gary.protocol.replies.routing import Location
+from gary.protocol.replies.volumes import MoveRow
 
 # The parts that several replies have
 
 
-class Verdict(TypedDict):
+class Verdict(WithProblems):
     """``state`` is ``whole``, ``converging`` or ``degraded``. ``problems`` are the causes of ``degraded``."""
 
     state: str
     converged: bool
-    problems: list[ProblemRow]
     other_problems: list[ProblemRow]
     is_drill: NotRequired[bool]
 
@@ -35,6 +42,12 @@ class AttachedContainer(TypedDict):
 class SharedNetwork(TypedDict):
     internal: bool
     containers: list[AttachedContainer]
+
+
+class NetworkField(TypedDict, total=False):
+    """Only a shared network has it."""
+
+    network: SharedNetwork
 
 
 class ServicePort(TypedDict):
@@ -70,11 +83,14 @@ class ExternalSecret(TypedDict):
     users: list[SecretUser]
 
 
-class DocumentSummary(TypedDict):
-    """A completed job counts as ``healthy``, other completed services as ``exited``. ``stopped`` counts services.
+class SecretField(TypedDict, total=False):
+    """Only an external secret has it."""
 
-    A deployment with ``network`` or ``secret`` is no application.
-    """
+    secret: ExternalSecret
+
+
+class DocumentSummary(NetworkField, SecretField):
+    """A completed job counts as ``healthy``, other completed services as ``exited``. ``stopped`` counts services."""
 
     name: str
     id: str
@@ -89,11 +105,15 @@ class DocumentSummary(TypedDict):
     domains: list[DomainRow]
     floating_addresses: list[str]
     ports: list[int]
-    network: NotRequired[SharedNetwork]
-    secret: NotRequired[ExternalSecret]
 
 
-SummaryReply = dict[str, Any]
+class SummaryOfBackups(TypedDict, total=False):
+    backup: BackupSummary
+    drills: list[DrillRow]
+
+
+class SummaryReply(DocumentSummary, Verdict, SummaryOfBackups, SummaryOfGroups):
+    """A row of ``gary ps``."""
 
 
 class LostHost(TypedDict):
@@ -108,14 +128,22 @@ class LostRow(TypedDict):
     nodes: list[LostHost]
 
 
-class Unanswered(TypedDict):
-    """``unanswered``: the IDs of the deployments without a reachable node, including the ``lost`` ones."""
+class LeftOut(TypedDict):
+    """The IDs of the deployments without a summary. ``unanswered`` includes the ``lost`` ones.
+
+    The client adds ``withheld``: those to which its key has no access.
+    """
 
     unanswered: list[str]
+    withheld: NotRequired[list[str]]
     lost: NotRequired[list[LostRow]]
 
 
-PsReply = dict[str, Any]
+class PsReply(LeftOut):
+    """The agent sends ``elsewhere``. The client asks those nodes for further ``deployments``, and drops it."""
+
+    deployments: list[SummaryReply]
+    elsewhere: NotRequired[list[Location]]
 
 
 # gary status
@@ -231,13 +259,19 @@ class Resilience(TypedDict):
     have: int
 
 
-class AnonymousData(TypedDict, total=False):
-    """The services that stay on their hosts for an anonymous volume. Gary 0.17 does not send this."""
+class VersionedFields(TypedDict, total=False):
+    """Only Gary 0.18 sends ``bound_by_anonymous_volumes``, and only 0.17 the rest.
+
+    ``anonymous_data``: the services that have an anonymous volume, and do not yet stay on their hosts for it.
+    """
 
     bound_by_anonymous_volumes: list[str]
+    anonymous_data: list[str]
+    waiting: list[Fields]
+    upgrade_has_ended: bool
 
 
-class DocumentStatus(AnonymousData):
+class DocumentStatus(VersionedFields, NetworkField):
     """The part of a status that follows from the document and the members' reports. ``failures`` are newest first.
 
     ``stamp`` identifies the deploy. ``unlisted`` counts, for each service, the unassigned slots that a brief status
@@ -264,7 +298,6 @@ class DocumentStatus(AnonymousData):
     data: list[DataRow]
     cannot_read: list[str]
     resilience: Resilience
-    network: NotRequired[SharedNetwork]
 
 
 class ContentRow(TypedDict):
@@ -324,17 +357,22 @@ class OneOffRow(TypedDict):
     node: str
 
 
-class ViolationRow(TypedDict):
-    """A replica on a node that does not satisfy its constraints."""
-
-    slot: str
-    node: str
-    node_name: str
-    reason: str
-    stateful: bool
+class StatusOfGroups(TypedDict, total=False):
+    replication: list[GroupRow]
 
 
-StatusReply = dict[str, Any]
+class StatusReply(DocumentStatus, Verdict, StatusOfBackups, StatusOfDrills, StatusOfGroups):
+    """``without_network``: the names of the hosts whose containers lack their private networks."""
+
+    images: list[ContentRow]
+    moves: list[MoveRow]
+    schedules: list[ScheduleRow]
+    large_files: list[ContentRow]
+    networks: list[NetworkRow]
+    without_network: list[str]
+    one_offs: list[OneOffRow]
+    grants: list[GrantRow]
+    violations: list[ViolationRow]
 
 
 # gary promises
@@ -354,7 +392,8 @@ class PromiseRow(TypedDict):
     assessments: dict[str, str]
 
 
-PromisesReply = dict[str, Any]
+class PromisesReply(TypedDict):
+    promises: list[PromiseRow]
 
 
 # gary endpoints
@@ -388,4 +427,4 @@ class ReplicaRow(ReportedReplica):
     address: str
 
 
-EndpointsReply = dict[str, Any]
+EndpointsReply = Fields

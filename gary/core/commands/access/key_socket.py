@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command, Json
-from gary.core.commands.deployment_lookup import command_recipients, find_deployment, locate, locate_others
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
+from gary.core.commands.deployment_lookup import (
+    command_recipients,
+    elsewhere_reply,
+    find_deployment,
+    locate,
+    locate_others,
+)
 from gary.core.commands.deployment_lookup import holders as other_holders
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replies.loss_json import unanswered
@@ -11,8 +19,12 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId
 from gary.protocol.operations import CLUSTER_KEYS, DEPLOYMENT_KEYS, Trait
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.routing import HoldersReply, Location
+    from gary.protocol.replies.status import PsReply
 
-async def ps(here: CommandedNode, command: Command) -> Json:
+
+async def ps(here: CommandedNode, command: Command) -> PsReply:
     """Reply with the IDs and nodes of all deployments. The client asks each for its summary."""
     own = [_locate(here, id) for id, each in here.deployments.items() if each.state.effective is not None]
     places = own + locate_others(here)
@@ -23,10 +35,10 @@ async def ps(here: CommandedNode, command: Command) -> Json:
     }
 
 
-async def holders(here: CommandedNode, command: Command) -> Json:
+async def holders(here: CommandedNode, command: Command) -> HoldersReply:
     if (id := here.enrolment.id_of(command["app"])) in here.deployments:
-        return {"here": False, **_locate(here, id)}
-    return {**await other_holders(here, command)}
+        return elsewhere_reply(_locate(here, id))
+    return await other_holders(here, command)
 
 
 def redirection(here: CommandedNode, command: Command, app: str | None) -> CommandError:
@@ -46,6 +58,6 @@ def redirection(here: CommandedNode, command: Command, app: str | None) -> Comma
     return CommandError(ErrorCode.ELSEWHERE, message, "use the 'gary' CLI", found)
 
 
-def _locate(here: CommandedNode, id: DeploymentId) -> Json:
+def _locate(here: CommandedNode, id: DeploymentId) -> Location:
     found = locate(here, id)
     return {**found, "holders": command_recipients(here, [here.node]) + found["holders"]}

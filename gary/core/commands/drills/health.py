@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.drills.data.sources import DrillSource
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replies import status_json
+from gary.core.commands.replies.convergence import is_converged
 from gary.core.deployments.backups import restores
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
@@ -16,6 +17,10 @@ from gary.model.identity import Slot, service_of
 from gary.model.reasons import describe
 from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState, Health
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.drills import LastOutput
+    from gary.protocol.replies.status import DocumentStatus
 
 POLL_S = 0.5
 STEADY_S = 5.0
@@ -59,17 +64,17 @@ def _shown(step: str) -> str:
     return "waiting for its data" if step == restores.RESTORING else describe(step)
 
 
-async def _status(here: CommandedNode, instance: Deployment) -> Json:
+async def _status(here: CommandedNode, instance: Deployment) -> DocumentStatus:
     report = await here.tasks.call(here.node, ops.REPORT, {"deployment": instance.id}, POLL_S)
     names = here.cluster.display_name
     return status_json.status(instance.state, instance.view(), instance.id, names, {here.node: report})
 
 
 def _is_healthy(instance: Deployment) -> bool:
-    return not restores.unfinished(instance.state) and status_json.is_converged(instance.state, instance.view())
+    return not restores.unfinished(instance.state) and is_converged(instance.state, instance.view())
 
 
-def _trouble(status: Json) -> dict[Slot, str]:
+def _trouble(status: DocumentStatus) -> dict[Slot, str]:
     """Return why replicas fail, or have no host."""
     found = {row["slot"]: ", ".join(row["declined"]) for row in status["missing"] if row["declined"]}
     for row in status["slots"]:
@@ -93,12 +98,14 @@ def without_health_check(here: CommandedNode, instance: Deployment) -> list[str]
     return sorted({service_of(each.labels.slot) for each in running if each.health is Health.NONE})
 
 
-def failure_logs(here: CommandedNode, instance: Deployment) -> list[Json]:
+def failure_logs(here: CommandedNode, instance: Deployment) -> list[LastOutput]:
     """Return the last output of the containers that have failed. It would be lost with the instance."""
     logs = {
         slot: [*(text for _, text in failure.lines), *failure.check_output.splitlines()][-_LINES_MAX:]
         for slot, failure in here.failures.of(instance.id)
         if failure.generation.partition(".")[0] in instance.state.instances
     }
-    rows = [{"slot": slot, "lines": [line[:_LINE_LENGTH_MAX] for line in logs[slot]]} for slot in logs if logs[slot]]
+    rows: list[LastOutput] = [
+        {"slot": slot, "lines": [line[:_LINE_LENGTH_MAX] for line in logs[slot]]} for slot in logs if logs[slot]
+    ]
     return rows[:_LOGS_MAX]

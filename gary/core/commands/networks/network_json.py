@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import networks_of
@@ -16,14 +16,14 @@ from gary.core.nodes.cluster import Cluster
 from gary.model.identity import NodeId
 from gary.spec import DEFAULT_NETWORK, Service
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import NameRow, NetworkRow
 
-def overview(state: State, shared: Shared) -> list[Json]:
-    """Return a status row for each network of the application.
 
-    The address range is None until a host creates the network, and for a shared network that this node does not store.
-    """
+def overview(state: State, shared: Shared) -> list[NetworkRow]:
+    """Return a status row for each network of the application."""
     external = {network.name: network.external_name for network in state.shared}
-    found: list[Json] = []
+    found: list[NetworkRow] = []
     for name in sorted({*state.networks, *external}):
         document, called = (shared[name].state, DEFAULT_NETWORK) if name in shared else (state, name)
         addresses = document.allocation.ranges.get(called)
@@ -39,22 +39,18 @@ def overview(state: State, shared: Shared) -> list[Json]:
     return found
 
 
-def names(state: State, view: ClusterView) -> list[Json]:
-    """Return the DNS names in the deployment's own networks, with their addresses.
-
-    For a shared network, each row also lists the applications that own the addresses.
-    """
-    found: list[Json] = []
+def names(state: State, view: ClusterView) -> list[NameRow]:
+    """Return the DNS names in the deployment's own networks, with their addresses."""
+    found: list[NameRow] = []
     for network in state.networks:
         if not state.allocation.subnets(network):
             continue
         services, hosts = services_in(state, view, network).values(), host_names_in(state, view, network)
         owners = _owners(state, services) if state.is_network else None
         for name, addresses in sorted(network_names(services, hosts, network).items()):
-            whose = (
-                {} if owners is None else {"applications": sorted({owners[address] for address in addresses} - {""})}
-            )
-            found.append({"name": name, "network": network, "addresses": list(addresses), **whose})
+            found.append({"name": name, "network": network, "addresses": list(addresses)})
+            if owners is not None:
+                found[-1]["applications"] = sorted({owners[address] for address in addresses} - {""})
     return found
 
 

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import NAMED_MAX
-from gary.core.commands.peers import ask_all
-from gary.core.commands.replies import status_json
+from gary.core.commands.replies.slot_json import refusals
+from gary.core.commands.replies.status_reports import ask_reports
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.status.problems import of_memory
 from gary.core.nodes.drain_progress import LocalSlot
-from gary.model.identity import Slot
-from gary.protocol import operations as ops
+from gary.model.identity import NodeId, Slot
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.reports import ReportReply
 
 
 def memory_obstacles(here: CommandedNode, local: LocalSlot) -> list[str]:
@@ -39,11 +42,10 @@ async def explain_declined(here: CommandedNode, deployment: Deployment, slots: S
 
     Members keep these reasons only while the slot is on offer.
     """
-    reports = {here.node: {"declined": deployment.recruitment.missing_report(slots)}}
+    reports: dict[NodeId, ReportReply] = {here.node: {"declined": deployment.recruitment.missing_report(slots)}}
     peers = [node for node in deployment.state.holders if node in here.cluster.alive and node != here.node]
-    answers = await ask_all(here, peers, ops.REPORT, {"deployment": deployment.id})
-    reports |= {node: status_json.validate_report(answer) for node, answer in answers.items()}
+    reports |= await ask_reports(here, deployment, peers)
     for slot in slots:
-        if refusals := sorted(status_json.refusals(slot, reports).items()):
-            return f"no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}"
+        if counts := sorted(refusals(slot, reports).items()):
+            return f"no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in counts)}"
     return ""

@@ -7,8 +7,8 @@ understands that state.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
 from gary.core.deployments.scheduling.assignment import SlotAssignment
@@ -17,6 +17,9 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode, exit_code_of
 from gary.spec import Mode, RestartCondition
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import JobProgress
 
 
 def names(state: State) -> set[str]:
@@ -55,7 +58,7 @@ def hint(state: State, promise: Promise) -> str:
     return f"to run the container only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"
 
 
-def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> Json:
+def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> JobProgress:
     """Return the ``job`` and ``exit_code`` status fields of a slot, if any. ``jobs`` names the job services."""
     promise = assignment.holder
     if is_completed_and_unassigned(state, assignment) or (promise is not None and has_completed(state, promise)):

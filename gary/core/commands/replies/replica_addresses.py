@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.deployment import Deployment
@@ -13,22 +12,30 @@ from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.networks.host_networks import addresses_of
 from gary.core.deployments.networks.routing import routing_of
 from gary.model.identity import NodeId, service_of, slot_order
-from gary.runtime.base import ContainerState
+from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName
 
-REPLICA: Json = {
-    "slot": str,
-    "host_network": bool,
-    "networks": [{"name": str, "address": str, "shared": bool}],
-    "exposed": [str],
-    "ports": [{"container_port": int, "protocol": str, "host_ip": str, "host_port": int}],
-}
-"""The schema of a replica in a member's report."""
+if TYPE_CHECKING:
+    from gary.protocol.replies.reports import PortRow, ReportedReplica, ReportReply
+    from gary.protocol.replies.status import ReplicaRow
 
 
-def local_replicas(here: CommandedNode, deployment: Deployment) -> list[Json]:
+def port_rows(container: Container) -> list[PortRow]:
+    return [
+        {
+            "container_port": port.container_port,
+            "protocol": port.protocol,
+            "host_ip": port.host_ip,
+            "host_port": port.host_port,
+        }
+        for port in container.ports
+    ]
+
+
+def local_replicas(here: CommandedNode, deployment: Deployment) -> list[ReportedReplica]:
     """Return this node's running replicas, healthy or not."""
-    state, containers, found = deployment.state, deployment.local_slots.containers(), []
+    state, containers = deployment.state, deployment.local_slots.containers()
+    found: list[ReportedReplica] = []
     shared, names = here.networks.shared(state), {network.name: network.external_name for network in state.shared}
     for promise in state.promises_of(here.node):
         service, container = state.promised(promise), promised_container(state, containers, promise)
@@ -46,19 +53,18 @@ def local_replicas(here: CommandedNode, deployment: Deployment) -> list[Json]:
                     for key, address in addresses.items()
                 ],
                 "exposed": list(routing_of(service, None, container.exposed).ports),
-                "ports": [asdict(port) for port in container.ports],
+                "ports": port_rows(container),
             }
         )
     return found
 
 
-def all_replicas(reports: Mapping[NodeId, Json], names: Callable[[NodeId], str]) -> list[Json]:
+def all_replicas(reports: Mapping[NodeId, ReportReply], names: Callable[[NodeId], str]) -> list[ReplicaRow]:
     """Return the replicas in the members' validated reports, each with its node."""
-    rows = (
+    rows: list[ReplicaRow] = [
         {"service": service_of(replica["slot"]), "node": node, "node_name": names(node), "address": address, **replica}
         for node, report in reports.items()
         for address in [report.get("address", "")]
         for replica in report.get("replicas", ())
-        if replica.keys() == REPLICA.keys()
-    )
+    ]
     return sorted(rows, key=lambda row: (slot_order(row["slot"]), row["node"]))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import PromiseState, State, UpdateStage
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.memory_waits import RoomOf
@@ -16,6 +16,9 @@ from gary.model.identity import NodeId, service_of
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container
 from gary.spec import FailureAction, Order, Service, Spec, fingerprint
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import UpdateRow
 
 
 def memory_warnings(state: State, new: Spec, room_of: RoomOf) -> list[str]:
@@ -63,17 +66,13 @@ def services_being_updated(state: State, view: ClusterView) -> set[str]:
     }
 
 
-def updates(state: State, view: ClusterView) -> list[Json]:
-    """Return a status row for each service whose update is in progress, has failed or was rolled back.
-
-    ``state`` is ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``. ``under_way`` is true if the
-    update continues automatically, even if no replica changes for a long time.
-    """
+def updates(state: State, view: ClusterView) -> list[UpdateRow]:
+    """Return a status row for each service whose update is in progress, has failed or was rolled back."""
     names = sorted((services_being_updated(state, view) | state.rolled_back.keys()) & state.services.keys())
     return [_update(state, view, state.services[name]) for name in names]
 
 
-def _update(state: State, view: ClusterView, service: Service) -> Json:
+def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
     failed, rollback = failed_updates(state, view, service), state.rolled_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
     is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None

@@ -9,8 +9,9 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
@@ -35,8 +36,20 @@ from gary.spec import Mode, Partition, Service, sources
 from gary.spec.floating_addresses import needs_local_replica
 from gary.spec.stops import is_stopped
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.placement import (
+        AddressFacts,
+        CopyFacts,
+        FitnessFacts,
+        MemoryFacts,
+        PlacementReply,
+        ReplicatedFacts,
+        ServiceFacts,
+        SlotFacts,
+    )
 
-async def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+
+async def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> PlacementReply:
     check_is_application(deployment)
     surveys = await survey_held(here, deployment)
     state, view = deployment.state, deployment.view()
@@ -55,12 +68,7 @@ async def placement_facts(here: CommandedNode, command: Command, deployment: Dep
     }
 
 
-def _service(here: CommandedNode, state: State, view: ClusterView, service: Service) -> Json:
-    """Describe one replica's needs.
-
-    ``unsuitable`` lists, by reason, the nodes that no free capacity would help. ``faults``: the nodes that are a last
-    resort.
-    """
+def _service(here: CommandedNode, state: State, view: ClusterView, service: Service) -> ServiceFacts:
     needed, unsuitable = requirement(service), dict[str, list[NodeId]]()
     faults = {node: fault_fitness(view, node, service) for node in sorted(view.faults)}
     unable = {node: fault for node, (grade, fault) in faults.items() if grade is Grade.UNABLE}
@@ -94,8 +102,7 @@ def _publishing_nodes(state: State, view: ClusterView, service: Service) -> list
     return sorted({*entries, *(holder.node for holder in holders if holder and service.ports)})
 
 
-def _address(state: State, view: ClusterView, address: str) -> Json:
-    """Describe a floating address. ``local``: the services that its holder must run itself."""
+def _address(state: State, view: ClusterView, address: str) -> AddressFacts:
     users, holder = state.address_users[address], holder_of(state, view, address)
 
     def objection(node: NodeId, service: Service) -> str:
@@ -108,7 +115,7 @@ def _address(state: State, view: ClusterView, address: str) -> Json:
             unsuitable.setdefault(reason, []).append(node)
     return {
         "address": address,
-        "node": holder and holder.node,
+        "node": holder.node if holder else None,
         "services": [service.name for service in users],
         "local": [service.name for service in users if needs_local_replica(service)],
         "unsuitable": unsuitable,
@@ -116,8 +123,8 @@ def _address(state: State, view: ClusterView, address: str) -> Json:
     }
 
 
-def _slots(state: State, view: ClusterView) -> Iterator[Json]:
-    """Describe each running slot. ``places``: the only nodes that may run it once its own is gone; empty means any."""
+def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
+    """Describe each running slot."""
     without: dict[NodeId, ClusterView] = {}
     for slot, assignment in current_assignments(state, view).items():
         holder, service = assignment.holder, state.service(slot)
@@ -140,7 +147,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
         }
 
 
-def _stopped_slots(state: State, view: ClusterView) -> Iterator[Json]:
+def _stopped_slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
     """Describe the stopped slots whose only data is on a live node, without which they could not start again."""
     for slot, data in stored_data(state).items():
         service, node = state.services.get(service_of(slot)), data.node
@@ -148,22 +155,26 @@ def _stopped_slots(state: State, view: ClusterView) -> Iterator[Json]:
             yield {"slot": slot, "node": node, "group": "", "network_owner": "", "places": [node], "has_data": True}
 
 
-def _memory(need: MemoryNeed) -> Json:
-    return {**need._asdict(), "own_hosts": list(need.own_hosts)}
+def _memory(need: MemoryNeed) -> MemoryFacts:
+    return {
+        "expected_bytes": need.expected_bytes,
+        "guessed_bytes": need.guessed_bytes,
+        "must_fit": need.must_fit,
+        "own_hosts": list(need.own_hosts),
+    }
 
 
-def _fitness(fitness: Fitness) -> Json:
+def _fitness(fitness: Fitness) -> FitnessFacts:
     return {"grade": fitness.grade.value, "reason": fitness.reason}
 
 
-def _faults(by_node: Mapping[NodeId, Fitness]) -> Json:
+def _faults(by_node: Mapping[NodeId, Fitness]) -> dict[NodeId, FitnessFacts]:
     return {node: _fitness(fitness) for node, fitness in by_node.items() if fitness.reason}
 
 
-def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -> Json:
-    """Describe a replicated group. A copy that ``is_recent`` may take over without an operator, if the mode allows."""
+def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -> ReplicatedFacts:
     record, mode = survey.record, Partition.HOLD if survey.spec is None else survey.spec.mode
-    copies = [
+    copies: list[CopyFacts] = [
         {
             "node": node,
             "age_s": json.age_s(survey, snapshot),

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
+from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Json
 from gary.core.deployments.containers.dependencies import awaited
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.run_records import Run, RunResult
@@ -17,19 +17,18 @@ from gary.model.reasons import exit_code_of
 from gary.spec import Service
 from gary.spec.schedules import next_time_s
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import RunRow, ScheduleRow
+
 RUNS_LISTED_MAX = 50
 """The most runs listed for one service. It matters only for a service with many replicas."""
 
 
-def schedules(state: State, view: ClusterView, names: Naming, now_s: float) -> list[Json]:
-    """Return a row for each scheduled job, with its recent runs, newest first.
-
-    ``next_at`` has passed if a run is late, and is None if the service has no replicas or a restore has paused it.
-    """
+def schedules(state: State, view: ClusterView, names: Naming, now_s: float) -> list[ScheduleRow]:
     return [_row(state, view, names, service, now_s) for service in state.services.values() if service.schedule]
 
 
-def _row(state: State, view: ClusterView, names: Naming, service: Service, now_s: float) -> Json:
+def _row(state: State, view: ClusterView, names: Naming, service: Service, now_s: float) -> ScheduleRow:
     paused = is_paused(state.spec)
     slots = [] if paused else [slot for slot in current_slots(state, view) if service_of(slot) == service.name]
     next_s = min((_next_s(state, view, service, slot, now_s) for slot in slots), default=math.inf)
@@ -59,7 +58,7 @@ def _next_s(state: State, view: ClusterView, service: Service, slot: Slot, now_s
     return due_at_s(state, view, record, now_s)
 
 
-def _run_row(state: State, view: ClusterView, names: Naming, slot: Slot, run: Run) -> Json:
+def _run_row(state: State, view: ClusterView, names: Naming, slot: Slot, run: Run) -> RunRow:
     result = result_of(state, view, run)
     has_started = result is not RunResult.MISSED
     return {

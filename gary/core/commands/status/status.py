@@ -3,24 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.commands.access.grant_json import grant_row
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.containers import previous_logs
 from gary.core.commands.deployment_lookup import locate_others
-from gary.core.commands.images import content
 from gary.core.commands.networks import network_json
+from gary.core.commands.networks.endpoints_json import endpoint_rows
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.nodes.rebalance import violation_rows
-from gary.core.commands.peers import ask_all
 from gary.core.commands.problem_json import verdict
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_held
 from gary.core.commands.replies import status_json
+from gary.core.commands.replies.address_json import address_rows
 from gary.core.commands.replies.backup_json import backup_status
 from gary.core.commands.replies.drill_json import drill_status
 from gary.core.commands.replies.loss_json import unanswered
 from gary.core.commands.replies.replica_addresses import all_replicas, local_replicas
+from gary.core.commands.replies.slot_json import engine_down_message, limit_unassigned
+from gary.core.commands.replies.status_reports import ask_reports
+from gary.core.commands.status import promises_json, report_json, summary_json
+from gary.core.commands.status.content_json import copies, own_content
 from gary.core.commands.status.schedule_json import schedules
 from gary.core.commands.volume_names import sizes_of
 from gary.core.commands.volumes.move_json import move_row
@@ -29,41 +34,57 @@ from gary.core.deployments.scheduling.assignment import current_assignments, liv
 from gary.core.deployments.volumes.data_places import data_on
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, is_one_off, service_of
-from gary.protocol import operations as ops
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.reports import ReportReply
+    from gary.protocol.replies.status import (
+        EndpointsReply,
+        PromisesReply,
+        PsReply,
+        StatusOfGroups,
+        StatusReply,
+        SummaryOfBackups,
+        SummaryReply,
+    )
 
 # All deployments
 
 
-async def ps(here: CommandedNode, command: Command) -> Json:
+async def ps(here: CommandedNode, command: Command) -> PsReply:
     """Reply with a summary of each deployment on this node, and only the IDs and nodes of other deployments."""
     surveys, elsewhere = await survey_all(here), locate_others(here)
     held = (deployment for deployment in here.deployments.values() if deployment.state.effective is not None)
     own = [_summarise(here, deployment, surveys.get(deployment, ())) for deployment in held]
     return {
-        "deployments": sorted(own, key=lambda summary: str(summary["name"])),
+        "deployments": sorted(own, key=lambda summary: summary["name"]),
         "elsewhere": [place for place in elsewhere if place["holders"]],
         **unanswered(here, elsewhere),
     }
 
 
-async def summary(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def summary(here: CommandedNode, command: Command, deployment: Deployment) -> SummaryReply:
     return _summarise(here, deployment, await survey_held(here, deployment))
 
 
-def _summarise(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
+def _summarise(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey]) -> SummaryReply:
     state, names, now_s = deployment.state, here.cluster.display_name, here.clock.wall_s()
-    row = status_json.summary(state, deployment.view(), deployment.id, names) | verdict(here, deployment, surveys)
+    backups: SummaryOfBackups = {}
     if backup := backup_status(state, now_s, names).get("backup"):
-        row["backup"] = {"last": backup["last"]}
+        backups["backup"] = {"last": backup["last"]}
     if drills := drill_status(state, now_s, names).get("drills"):
-        row["drills"] = drills
-    return row | GroupJson(here, deployment).summary(surveys) if surveys else row
+        backups["drills"] = drills
+    return {
+        **summary_json.summary(state, deployment.view(), deployment.id, names),
+        **verdict(here, deployment, surveys),
+        **backups,
+        **GroupJson(here, deployment).summary(surveys),
+    }
 
 
 # One deployment
 
 
-async def status(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def status(here: CommandedNode, command: Command, deployment: Deployment) -> StatusReply:
     reports = await _reports(here, deployment, sizes=True, brief=command["brief"])
     surveys, state = await survey(here, deployment), deployment.state
     if state.effective is None:
@@ -71,16 +92,17 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
     view, names = deployment.view(), here.cluster.display_name
     status = status_json.status(state, view, deployment.id, names, reports, is_brief=command["brief"])
     networked = network_json.nodes_with_networked_containers(state, view)
+    groups: StatusOfGroups = {"replication": GroupJson(here, deployment).groups(surveys)} if surveys else {}
     return {
         **status,
         **verdict(here, deployment, surveys),
-        "images": content.copies(state, view, names, reports, of_images=True),
+        "images": copies(state, view, names, reports, of_images=True),
         "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
         "schedules": schedules(state, view, names, here.clock.wall_s()),
         **backup_status(state, here.clock.wall_s(), names),
         **drill_status(state, here.clock.wall_s(), names),
-        **({"replication": GroupJson(here, deployment).groups(surveys)} if surveys else {}),
-        "large_files": content.copies(state, view, names, reports, of_images=False),
+        **groups,
+        "large_files": copies(state, view, names, reports, of_images=False),
         "networks": network_json.overview(state, here.networks.shared(state)),
         "without_network": network_json.hosts_without(state.services.values(), networked, here.cluster),
         "one_offs": [
@@ -93,17 +115,18 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
     }
 
 
-async def promises(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def promises(here: CommandedNode, command: Command, deployment: Deployment) -> PromisesReply:
     reports = await _reports(here, deployment, brief=True)
-    return status_json.promises(deployment.state, here.cluster.display_name, reports, deployment.state.holders)
+    return promises_json.promises(deployment.state, here.cluster.display_name, reports, deployment.state.holders)
 
 
-async def endpoints(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def endpoints(here: CommandedNode, command: Command, deployment: Deployment) -> EndpointsReply:
     reports = await _reports(here, deployment, brief=True, replicas=True)
     state, view, names = deployment.state, deployment.view(), here.cluster.display_name
     running = (node for node in live_members(state, view) if state.promises_of(node))
     return {
-        **status_json.endpoints(state, view, names, reports),
+        "endpoints": endpoint_rows(state, view, names, reports),
+        "addresses": address_rows(state, view, names),
         "names": network_json.names(state, view),
         "name": deployment.name,
         "replicas": all_replicas(reports, names),
@@ -114,28 +137,25 @@ async def endpoints(here: CommandedNode, command: Command, deployment: Deploymen
 # Reports
 
 
-async def _reports(here: CommandedNode, deployment: Deployment, **flags: bool) -> dict[NodeId, Json]:
+async def _reports(here: CommandedNode, deployment: Deployment, **flags: bool) -> dict[NodeId, ReportReply]:
     """Return the status reports of this node and of all live members that reply in time."""
     nodes = dict.fromkeys((here.node, *live_members(deployment.state, deployment.view())))
-    replies = await ask_all(here, nodes, ops.REPORT, {"deployment": deployment.id, **flags})
-    return {node: reply if node == here.node else status_json.validate_report(reply) for node, reply in replies.items()}
+    return await ask_reports(here, deployment, nodes, **flags)
 
 
-async def report(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def report(here: CommandedNode, command: Command, deployment: Deployment) -> ReportReply:
     sizes = await here.volumes.sizes() if command["sizes"] and data_on(deployment.state, here.node) else {}
     state, view = deployment.state, deployment.view()
     situation = current_assignments(state, view)
-    declined = deployment.recruitment.missing_report(
-        status_json.limit_unassigned(situation) if command["brief"] else situation
-    )
+    declined = deployment.recruitment.missing_report(limit_unassigned(situation) if command["brief"] else situation)
     trouble = [f"cannot write to disk: {deployment.sync.failure}"] if deployment.sync.failure else []
     used = {here.engines.runtime_for(service) for service in state.services.values()}
-    trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
+    trouble += [engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
     address = here.swim.address.rpartition(":")[0]
     present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
     is_at_rest = deployment.local_slots.kept.is_at_rest
     containers = [each for each in present if not is_one_off(each.labels.slot) and not is_at_rest(each)]
-    report = status_json.report(
+    report = report_json.report(
         state,
         view,
         containers,
@@ -153,5 +173,6 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     if command["replicas"]:
         report["replicas"] = local_replicas(here, deployment)
     report["failures"] = previous_logs.unresolved(here, deployment)
-    is_held = deployment.id in here.deployments
-    return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report
+    if deployment.id in here.deployments and (content := own_content(here.supply.content_of(deployment.id))):
+        report["content"] = content
+    return report

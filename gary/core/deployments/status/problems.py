@@ -67,11 +67,6 @@ class Problem:
     def degrades(self) -> bool:
         return kind_of(self.code).degrades
 
-    def to_json(self, names: Naming) -> dict[str, object]:
-        host = {"node": self.node or None, "node_name": names(self.node) if self.node else None}
-        title = {"title": self.title} if self.title else {}
-        return {**host, "code": str(self.code), "cause": self.cause, "fix": self.fix, **title}
-
 
 def of_fault(node: NodeId, fault: HostFault) -> Problem:
     return Problem(node, fault.name.lower(), fault.cause, fault.fix)

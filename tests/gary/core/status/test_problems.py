@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.commands.replies import status_json
+from gary.core.commands.networks.endpoints_json import endpoint_rows
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.status.problems import problems
 from gary.model.host_faults import HostFault
@@ -52,4 +52,4 @@ def test_exactly_the_faulty_hosts_with_replicas_are_named(faults: Any) -> None:
 @pytest.mark.parametrize(("faulty", "expected"), [((B,), [A]), ((A, B), [A, B])])
 def test_endpoints_omit_a_faulty_host_unless_all_are_faulty(faulty: tuple[str, ...], expected: list[str]) -> None:
     seen, reports = replace(view(), faults=dict.fromkeys(faulty, HUNG)), {A: report(A, "web/1"), B: report(B, "web/2")}
-    assert [row["node"] for row in status_json.endpoints(SPREAD, seen, str, reports)["endpoints"]] == expected
+    assert [row["node"] for row in endpoint_rows(SPREAD, seen, str, reports)] == expected

@@ -7,12 +7,17 @@ from typing import Any
 
 import pytest
 
+from gary.core.commands.networks.endpoints_json import endpoint_rows
 from gary.core.commands.replies import status_json
+from gary.core.commands.replies.convergence import is_converged
+from gary.core.commands.status import promises_json, report_json, summary_json
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import DocumentMember, MemberRole, PromiseState
 from gary.core.deployments.status.problems import problems
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId
+from gary.protocol.reading import read_or_none
+from gary.protocol.replies.reports import ReportReply
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName
 from tests.gary.facts import G1, G2, NODES, A, B, C, D, E, members, promise, service, spec, state, view
@@ -25,13 +30,13 @@ def names(node: NodeId) -> str:
     return f"host-{int(node, 16)}"
 
 
-def report(node: NodeId, *slots: str, **more: Any) -> status_json.Json:
+def report(node: NodeId, *slots: str, **more: Any) -> ReportReply:
     ports = (PublishedPort(80, "tcp", "0.0.0.0", 32768),)
     containers = [
         Container(f"c-{slot}", slot, Labels("d", slot, str(G1), "f", node), ContainerState.RUNNING, ports=ports)
         for slot in slots
     ]
-    built = status_json.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
+    built = report_json.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
     return {**built, **more}
 
 
@@ -47,12 +52,12 @@ def report(node: NodeId, *slots: str, **more: Any) -> status_json.Json:
     ids=["healthy", "other boot epoch", "starting", "failing", "down"],
 )
 def test_an_assessment_depends_on_the_state_and_liveness_of_the_promise(promised: Any, expected: str) -> None:
-    assert status_json.assessment(promised, view(A)) == expected
+    assert report_json.assessment(promised, view(A)) == expected
 
 
 def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and_enough_members() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
-    assert status_json.is_converged(doc_state, view())
+    assert is_converged(doc_state, view())
     for other in (
         state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO),
         state(promise(A), promise(B, "web/2"), promise(C, "web/2", lamport=2), specs=TWO),
@@ -62,7 +67,7 @@ def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and
         state(promise(A), promise(B, "web/2"), specs=TWO, members=members(A, B)),
         state(promise(A), promise(B, "web/2"), specs={**TWO, G2: spec(service(image="other:1", replicas=2))}),
     ):
-        assert (status_json.is_converged(other, view()), problems(other, view(), {}, str, 0.0)) == (False, [])
+        assert (is_converged(other, view()), problems(other, view(), {}, str, 0.0)) == (False, [])
     for broken in (
         state(promise(A), specs=TWO),
         state(promise(A), promise(D, "web/2"), specs=TWO),
@@ -73,7 +78,7 @@ def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and
 
 def test_a_summary_is_one_line() -> None:
     doc_state = state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO)
-    assert status_json.summary(doc_state, view(), "id1", names) == {
+    assert summary_json.summary(doc_state, view(), "id1", names) == {
         "name": "shop",
         "id": "id1",
         "generation": 1,
@@ -158,7 +163,7 @@ def test_a_missing_slot_shows_what_it_waits_for() -> None:
 def test_promises_show_each_members_assessment_and_unknown_for_members_without_a_report() -> None:
     doc_state = state(promise(B), promise(C, state=WITHDRAWN))
     reports = {A: report(A, assessments={f"{B}/web/1": "kept"})}
-    (shown,) = status_json.promises(doc_state, names, reports, [A, B])["promises"]
+    (shown,) = promises_json.promises(doc_state, names, reports, [A, B])["promises"]
     assert (shown["node_name"], shown["state"], shown["claim"]) == ("host-2", "healthy", "1")
     assert shown["assessments"] == {"host-1": "kept", "host-2": "unknown"}
 
@@ -166,15 +171,15 @@ def test_promises_show_each_members_assessment_and_unknown_for_members_without_a
 def test_endpoints_list_only_healthy_slots_on_live_nodes() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
     reports = {A: report(A, "web/1"), B: report(B, "web/2")}
-    shown = status_json.endpoints(doc_state, view(), names, reports)["endpoints"]
+    shown = endpoint_rows(doc_state, view(), names, reports)
     assert [(e["slot"], e["address"], e["port"]) for e in shown] == [
         ("web/1", "10.0.0.1", 32768),
         ("web/2", "10.0.0.2", 32768),
     ]
-    dead = status_json.endpoints(doc_state, view(A, alive=[A]), names, reports)["endpoints"]
+    dead = endpoint_rows(doc_state, view(A, alive=[A]), names, reports)
     assert [e["slot"] for e in dead] == ["web/1"]
     failing = replace(doc_state, promises=(promise(A, state=FAILING), promise(B, "web/2")))
-    assert [e["slot"] for e in status_json.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
+    assert [e["slot"] for e in endpoint_rows(failing, view(), names, reports)] == ["web/2"]
 
 
 def test_a_status_shows_the_location_and_size_of_data() -> None:
@@ -188,7 +193,7 @@ def test_a_status_shows_the_location_and_size_of_data() -> None:
 def test_an_endpoint_bound_to_one_host_address_shows_that_address() -> None:
     own = report(A, "web/1")
     own["containers"][0]["ports"][0]["host_ip"] = "127.0.0.1"
-    (shown,) = status_json.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
+    (shown,) = endpoint_rows(state(promise(A)), view(), names, {A: own})
     assert shown["address"] == "127.0.0.1"
 
 
@@ -197,7 +202,7 @@ def test_a_report_contains_the_local_state_of_its_node() -> None:
         "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
         "web/2": RestartState(),
     }
-    built = status_json.report(
+    built = report_json.report(
         state(promise(B)),
         view(A),
         [],
@@ -221,19 +226,20 @@ def test_a_report_contains_the_local_state_of_its_node() -> None:
 
 def test_report_validation_ignores_unknown_keys_and_discards_invalid_reports() -> None:
     sent = report(B, "web/1", restarts={"web/1": 2}, declined={"web/2": {"not enough CPU": 3}})
-    read = status_json.validate_report({**sent, "of a later version": 1})
+    read = read_or_none(ReportReply, {**sent, "of a later version": 1})
     assert {key: read[key] for key in ("restarts", "declined", "address")} == {
         key: sent[key] for key in ("restarts", "declined", "address")
     }
     shown = [status_json.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (sent, read)]
     assert shown[0] == shown[1]
-    assert status_json.validate_report({**sent, "reasons": {"web/1": 5}}) == {}
+    assert read_or_none(ReportReply, {**sent, "reasons": {"web/1": 5}}) is None
+    assert read_or_none(ReportReply, {**sent, "containers": [{"slot": "web/1"}]}) is None
 
 
 def test_empty_reports_are_tolerated() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
-    nothing: dict[NodeId, status_json.Json] = {A: {}, B: {}}
-    assert status_json.endpoints(doc_state, view(), names, nothing) == {"endpoints": [], "addresses": []}
+    nothing: dict[NodeId, ReportReply] = {A: {}, B: {}}
+    assert endpoint_rows(doc_state, view(), names, nothing) == []
     assert len(status_json.status(doc_state, view(), "id1", names, nothing)["slots"]) == 2
 
 
