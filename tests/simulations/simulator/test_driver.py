@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 from typing import get_args
 
 import pytest
@@ -99,6 +100,18 @@ def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str
     first = trace_in_a_process("1", *options, "5")
     assert first == trace_in_a_process("4711", *options, "5")
     assert first != trace_in_a_process("1", *options, "6")
+
+
+@pytest.mark.long
+def test_a_home_that_loses_its_voters_gives_equal_traces_whatever_the_hash_seed(tmp_path: Path) -> None:
+    (file := tmp_path / "home-isolated.toml").write_text("""
+        for = "35s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [{ kind = "isolation", at = "15s", lasts = "15s", where = { running = "app" } }]
+        expect = { whole-within = "120s" }
+    """)
+    assert len({trace_in_a_process(hash_seed, str(file), "--seed", "1") for hash_seed in "123"}) == 1
 
 
 @pytest.mark.long

@@ -72,7 +72,7 @@ class Recruiting:
         """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
         group, spec, alive = self._group, self._group.spec, self._group.here.cluster.alive
         down = () if leased is None else (node for node in group.record.all_voters if node not in alive)
-        self._down_since = {node: self._down_since.get(node, group.now) for node in down}
+        self._down_since = {node: self._down_since.get(node, group.now) for node in sorted(down)}
         if not group.record.has_half(group.record.all_voters - group.unwritable_voters()):
             return  # They could not store a new record, and so would grant no more leases.
         lost = self._lost()
