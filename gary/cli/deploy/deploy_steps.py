@@ -157,7 +157,7 @@ def published_lines(client: Client, app: str, status: Answer) -> list[str]:
 
     has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
     try:
-        found = client.call(ops.ENDPOINTS, app=app) if has_ports else {}
+        found = client.call(ops.ENDPOINTS, app=app) if has_ports else None
     except (CommandError, AgentUnreachable) as error:
         command = shell_command("gary endpoints {}", app)
         print_stderr(f"cannot list the published ports ({error.message}); try: {command}")

@@ -8,7 +8,7 @@ from gary.core.commands.command import Command, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.commands.replies import status_json
+from gary.core.commands.replies import shared_resource_json
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.volumes.data_places import newest_data, stored_data
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
 async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveReply:
     name, state = deployment.name, deployment.state
-    if state.value is not None and (users := len(status_json.users(state, deployment.view()))):
+    if state.value is not None and (users := len(shared_resource_json.users(state, deployment.view()))):
         message = f"cannot remove secret {name.removeprefix(PREFIX)!r}: it is in use by {counted(users, 'application')}"
         hint = "'gary secret ls' lists the applications; remove them first, or deploy them without the secret"
         raise CommandError(ErrorCode.REFUSED, message, hint)
     check_not_expelled(here)
-    if present := len(status_json.attached_containers(state, deployment.view())):
+    if present := len(shared_resource_json.attached_containers(state, deployment.view())):
         message = f"cannot remove network {name!r}: it is in use by {counted(present, 'container')}"
         hint = "first remove the applications that use the network, or deploy them without it"
         raise CommandError(ErrorCode.REFUSED, message, hint)
