@@ -8,7 +8,8 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from gary.cli.access.grants import Terms
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.application_names import is_application
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import print_stderr, progress_message
 from gary.core.access.trust.credentials import BadCredential, read_key
@@ -22,6 +23,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.access import GrantReply
+    from gary.protocol.replies.status import StatusReply, SummaryReply
 
 
 class Outcome(StrEnum):
@@ -104,36 +106,36 @@ def _parse(operator: str, app: str, terms: Terms) -> _Change:
         raise BadInput(str(error), hint=hint) from error
 
 
-def _shared_parts(agent: Client, status: Answer, change: _Change) -> list[Shared]:
+def _shared_parts(agent: Client, status: StatusReply, change: _Change) -> list[Shared]:
     """Return the secrets and networks of the application that has this ``status``."""
     kinds = _kinds(status)
     rows = agent.call(ops.PS)["deployments"] if kinds or change.terms.revoke else []
     if change.terms.revoke:
         kinds |= _granted_kinds(agent, [row for row in rows if row["name"] not in kinds], change.key)
-    applications = (row["name"] for row in rows if not row.get("secret") and not row.get("network"))
+    applications = (row["name"] for row in rows if is_application(row))
     others = dict(_statuses(agent, (name for name in applications if name != status["name"])))
     parts = []
     for name, kind in kinds.items():
         users = _running_users(name, rows) | {other for other in others if name in _kinds(others[other])}
         used_by = tuple(sorted(users - {status["name"]}))
-        granted = (user for user in used_by if change.key in others.get(user, {}).get("operators", ()))
+        granted = (user for user in used_by if user in others and change.key in others[user]["operators"])
         parts.append(Shared(name, kind, used_by, () if change.credential else tuple(granted)))
     return parts
 
 
-def _kinds(status: Answer) -> dict[str, str]:
+def _kinds(status: StatusReply) -> dict[str, str]:
     """Map the deployment name of each secret and network in an application's ``status`` to its kind."""
-    kinds = dict.fromkeys((PREFIX + name for name in status.get("external_secrets", ())), "secret")
-    return kinds | dict.fromkeys((row["shared"] for row in status.get("networks", ()) if row["shared"]), "network")
+    kinds = dict.fromkeys((PREFIX + name for name in status["external_secrets"]), "secret")
+    return kinds | dict.fromkeys((row["shared"] for row in status["networks"] if row["shared"]), "network")
 
 
-def _granted_kinds(agent: Client, rows: Sequence[Answer], key: str) -> dict[str, str]:
+def _granted_kinds(agent: Client, rows: Sequence[SummaryReply], key: str) -> dict[str, str]:
     """Return the secrets and networks in ``rows`` that the application may have used: the key has a grant."""
-    kinds = {row["name"]: kind for row in rows for kind in ("secret", "network") if row.get(kind)}
+    kinds = {row["name"]: "secret" if "secret" in row else "network" for row in rows if not is_application(row)}
     return {name: kinds[name] for name, status in _statuses(agent, kinds) if key in status["operators"]}
 
 
-def _statuses(agent: Client, names: Iterable[str]) -> Iterator[tuple[str, Answer]]:
+def _statuses(agent: Client, names: Iterable[str]) -> Iterator[tuple[str, StatusReply]]:
     """Yield the name and status of each deployment. A failure must not block a revocation."""
     for name in names:
         try:
@@ -142,13 +144,13 @@ def _statuses(agent: Client, names: Iterable[str]) -> Iterator[tuple[str, Answer
             print_stderr(f"warning: cannot check whether {name} uses the same secrets or networks: {error.message}")
 
 
-def _running_users(name: str, rows: Sequence[Answer]) -> set[str]:
+def _running_users(name: str, rows: Sequence[SummaryReply]) -> set[str]:
     """Return the applications that the secret or network ``name`` lists, also those that this user may not see."""
     names = {row["id"]: row["name"] for row in rows}
-    row = next((row for row in rows if row["name"] == name), {})
-    users = {names.get(user["id"], user["id"][:8]) for user in row.get("secret", {}).get("users", ())}
-    containers = row.get("network", {}).get("containers", ())
-    return users | {attached["application"] for attached in containers if attached["application"]}
+    own = [row for row in rows if row["name"] == name]
+    ids = (user["id"] for row in own if "secret" in row for user in row["secret"]["users"])
+    attached = (each["application"] for row in own if "network" in row for each in row["network"]["containers"])
+    return {*(names.get(id, id[:8]) for id in ids), *filter(None, attached)}
 
 
 def _apply(agent: Client, shared: Shared, change: _Change) -> Outcome:

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
     from gary.protocol.replies.common import Gap
     from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.status import StatusReply
 
 ANSWER_TIMEOUT_S = 120.0
 
@@ -205,7 +206,7 @@ class Client:
         return AgentUnreachable(message, "check the agent's log, and retry when the agent is running")
 
 
-def brief_status(agent: Client, app: str) -> Answer:
+def brief_status(agent: Client, app: str) -> StatusReply:
     """Return a deployment's status without most of its unassigned replicas, of which there may be thousands."""
     return agent.call(ops.STATUS, app=app, brief=True)
 

@@ -5,12 +5,13 @@ The nodes that relay such a command can read neither the command nor its reply.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Protocol
 
 from gary.core.access.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.access.trust.replay_guard import ReplayGuard
 from gary.core.commands.access.lost_access import OperatorAccess
-from gary.core.commands.command import CONFINED, Command, Json, deployment_name
+from gary.core.commands.command import CONFINED, Command, deployment_name
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import CommandedNode
@@ -38,7 +39,7 @@ class SignedCommands:
         self._replay_guard: ReplayGuard | None = None
         self._last_event_at = float("-inf")
 
-    async def carry_out(self, here: DispatchingNode, request: Command) -> Json:
+    async def carry_out(self, here: DispatchingNode, request: Command) -> Mapping[str, object]:
         """Decrypt the ``envelope``, verify the signed command in it, and run the command while it is permitted.
 
         Replies and the command's errors are encrypted. If the envelope has no currently valid command for this node,

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network
 from math import isfinite
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import locate_others
@@ -62,7 +62,9 @@ from gary.spec import RuntimeName
 from gossip import Status
 
 if TYPE_CHECKING:
+    from gary.core.commands.doctor.facts import NamedVerdict
     from gary.protocol.replies.diagnostics import DoctorReply, HostNeed
+    from gary.protocol.replies.problems import ProblemRow
 
 CLOCKS_MAX = 5
 CLOCK_WAIT_S = 3.0
@@ -82,7 +84,7 @@ Reply = TypeVar("Reply")
 async def doctor(here: CommandedNode, command: Command) -> DoctorReply:
     examination = _Examination(here)
     findings = [finding.to_json() for finding in examine(await examination.collect())]
-    elsewhere: list[Any] = [place for place in locate_others(here) if place["holders"]]
+    elsewhere = [place for place in locate_others(here) if place["holders"]]
     return {"findings": findings, "elsewhere": elsewhere, "host_access": examination.host_access}
 
 
@@ -99,7 +101,7 @@ class _Examination:
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
         self._replication: list[ReplicationFacts] = []
-        self._applications: list[Mapping[str, Any]] = []
+        self._applications: list[NamedVerdict] = []
         self.host_access: list[HostNeed] | None = None
         """What this node's applications need, or None if the engine has not listed its volumes."""
 
@@ -220,11 +222,11 @@ class _Examination:
         except CommandError:
             return None
 
-    def _host_problems(self) -> Iterator[Mapping[str, Any]]:
+    def _host_problems(self) -> Iterator[tuple[ProblemRow, str]]:
         here = self._node
         errors = {of_fault(here.node, fault).code: error for fault, error in here.conditions.errors.items()}
         for row in host_problem_rows(here):
-            yield {**row, "error": errors.get(row["code"])} if row["node"] == here.node else row
+            yield row, errors.get(row["code"], "") if row["node"] == here.node else ""
 
     def _facts(self) -> HostFacts:
         here = self._node

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Network
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.host.engines import EngineFacts
 from gary.core.io.data_requests import Feature
@@ -13,6 +12,13 @@ from gary.core.io.io_requests import DiskFacts
 from gary.core.nodes.node_profile import Amounts
 from gary.model.host_faults import Condition
 from gary.spec import Service
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.problems import ProblemRow
+    from gary.protocol.replies.status import LostRow, Verdict
+
+    class NamedVerdict(Verdict):
+        name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,13 +225,13 @@ class HostFacts:
     socket: SocketFacts | None = None
     settings: tuple[str, ...] | None = None
     """The errors in the agent's settings."""
-    host_problems: tuple[Mapping[str, Any], ...] | None = None
-    """The problems of all live hosts. Those of this host also have the text of their ``error``."""
+    host_problems: tuple[tuple[ProblemRow, str], ...] | None = None
+    """The problems of all live hosts. Those of this host come with the text of their error."""
     failed_conditions: frozenset[Condition] = frozenset()
     """Those of this host."""
-    applications: tuple[Mapping[str, Any], ...] = ()
-    """The ``name``, ``problems`` and ``other_problems`` of each application that this node is a member of."""
-    lost: tuple[Mapping[str, Any], ...] = ()
+    applications: tuple[NamedVerdict, ...] = ()
+    """Those that this node is a member of."""
+    lost: tuple[LostRow, ...] = ()
     """The deployments that only down hosts store."""
     is_on_hold: bool = False
     disk: DiskFacts | None = None

@@ -91,7 +91,7 @@ def address(facts: HostFacts) -> Iterable[Finding]:
 
 def without_lost_addresses(findings: list[Finding], facts: HostFacts) -> list[Finding]:
     """Drop the connection tests while a host has lost its configured address, because they would blame a firewall."""
-    if all(row["code"] != HostFault.ADDRESS_GONE.name.lower() for row in facts.host_problems or ()):
+    if all(row["code"] != HostFault.ADDRESS_GONE.name.lower() for row, _ in facts.host_problems or ()):
         return findings
     return [finding for finding in findings if finding.check not in ("address", "tunnel", "transfers")]
 

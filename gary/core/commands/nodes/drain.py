@@ -9,7 +9,7 @@ ID, with which the client can ask the drained node in a signed command.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.keys import is_signed
 from gary.core.commands.access.trust import require_ca_key
@@ -110,7 +110,7 @@ async def _ask(here: CommandedNode, command: Command, node: NodeId, arguments: J
 
 
 def _with_staying(here: CommandedNode, reply: DrainReply, report: DrainNodeReply) -> DrainReply:
-    holders: list[Any] = command_recipients(here, [reply["node"]])
+    holders = command_recipients(here, [reply["node"]])
     if warnings := report.get("warnings"):
         reply["warnings"] = warnings
     reply["staying"] = report.get("staying", [])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
@@ -46,9 +46,8 @@ async def nodes(here: CommandedNode, command: Command) -> NodesReply:
         {"node": node, "name": statements[0].name, "status": "expelled"}
         for node, statements in here.standing.ledger.expulsions.items()
     ]
-    problems: dict[str, list[ProblemRow]] = {}
-    rows: list[Any] = host_problem_rows(here)
-    for row in rows:
+    problems: dict[str | None, list[ProblemRow]] = {}
+    for row in host_problem_rows(here):
         problems.setdefault(row["node"], []).append(row)
     described = (_describe(here, member, problems.get(member.node, [])) for member in members)
     # Gossip has forgotten these peers, or has heard nothing of them since the agent started.
