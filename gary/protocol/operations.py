@@ -293,14 +293,14 @@ CHECK_GRANT: Operation[access.CheckGrantReply] = Operation(
 )
 HELLO: Operation[routing.HelloReply] = Operation("hello", {DEPLOYMENT_KEYS: "access.grants:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
-RELAY: Operation[routing.RelayReply, routing.RelayItem] = Operation(
+RELAY: Operation[routing.RelayReply, routing.RelayReply] = Operation(
     "relay",
     {_SOCKET | _NO_KEY: "access.relays:relay"},
     "POST /v1/relay",
     *_RELAY,
     traits=_STREAMS | Trait.ENDS_ON_EXPULSION,
 )
-SIGNED_COMMAND: Operation[routing.SignedCommandReply, routing.SignedCommandItem] = Operation(
+SIGNED_COMMAND: Operation[routing.SignedCommandReply, routing.SignedCommandReply] = Operation(
     "order", {_NODE: "access.signed_commands:SignedCommands.carry_out"}
 )
 
@@ -401,25 +401,25 @@ _LOGS += (Field("since", timestamp, None), Field("until", timestamp, None), Fiel
 LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "logs", {_VIEW: "containers.logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK
 )
-LOCAL_LOGS: Operation[containers.LocalLogsReply, containers.LocalLogsItem] = Operation(
+LOCAL_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "local_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
 )
 # Gary 0.17 sends these in place of the two above, if it has ``previous``, ``since`` or ``until``.
-FILTERED_LOGS: Operation[containers.FilteredLogsReply, containers.FilteredLogsItem] = Operation(
+FILTERED_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "filtered_logs", {DEPLOYMENT_KEYS: "containers.logs:logs"}, "", *_LOGS
 )
-PREVIOUS_LOGS: Operation[containers.PreviousLogsReply, containers.PreviousLogsItem] = Operation(
+PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "previous_logs", {DEPLOYMENT_KEYS: "containers.previous_logs:of_all"}, "", *_LOGS
 )
-LOCAL_FILTERED_LOGS: Operation[containers.LocalFilteredLogsReply, containers.LocalFilteredLogsItem] = Operation(
+LOCAL_FILTERED_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "local_filtered_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
 )
-LOCAL_PREVIOUS_LOGS: Operation[containers.LocalPreviousLogsReply, containers.LocalPreviousLogsItem] = Operation(
+LOCAL_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "local_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
 )
-LOCAL_FILTERED_PREVIOUS_LOGS: Operation[
-    containers.LocalFilteredPreviousLogsReply, containers.LocalFilteredPreviousLogsItem
-] = Operation("local_filtered_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS)
+LOCAL_FILTERED_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
+    "local_filtered_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
+)
 
 # Changes to deployments
 
@@ -441,24 +441,24 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
 REMOVE: Operation[deploy.RemoveReply] = Operation(
     "remove", {_ADMIN: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS
 )
-SCALE: Operation[deploy.ScaleReply] = Operation(
+SCALE: Operation[deploy.DeployReply] = Operation(
     "scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts)
 )
-RESTART: Operation[deploy.RestartReply] = Operation(
+RESTART: Operation[deploy.DeployReply] = Operation(
     "restart", {_DEPLOY: "deploy.restart:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
 )
-STOP: Operation[deploy.StopReply] = Operation(
+STOP: Operation[deploy.DeployReply] = Operation(
     "stop", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/stop", _SERVICES
 )
-START: Operation[deploy.StartReply] = Operation(
+START: Operation[deploy.DeployReply] = Operation(
     "start", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/start", _SERVICES, Field("resume", flag, False)
 )
 _ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
-ROLLBACK: Operation[deploy.RollbackReply] = Operation(
+ROLLBACK: Operation[deploy.DeployReply] = Operation(
     "rollback", {_DEPLOY: "deploy.history:rollback"}, f"{_POST}/rollback", *_ROLLBACK
 )
 _REBALANCE = (_DRY_RUN, Field("timeout_s", seconds(), REBALANCE_TIMEOUT_S))
-REBALANCE: Operation[deploy.RebalanceReply, deploy.RebalanceItem] = Operation(
+REBALANCE: Operation[deploy.RebalanceReply, common.Progress] = Operation(
     "rebalance", {_DEPLOY: "nodes.rebalance:rebalance"}, f"{_POST}/rebalance", *_REBALANCE, traits=_STREAMS
 )
 OFFER_SLOTS: Operation[deploy.OfferSlotsReply] = Operation(
@@ -515,9 +515,9 @@ INSPECT_IMAGES: Operation[images.InspectImagesReply] = Operation(
     Field("names", strings),
 )
 _IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
-ASK_ENGINE: Operation[images.AskEngineReply] = Operation("ask_engine", {_MEMBER: "member_engines:answer"}, "", *_IMAGE)
+ASK_ENGINE: Operation[images.InspectedImage] = Operation("ask_engine", {_MEMBER: "member_engines:answer"}, "", *_IMAGE)
 _IMAGE_ID = (Field("repository", text(512)), Field("id", text(128)))
-IDENTIFY_IMAGE: Operation[images.IdentifyImageReply] = Operation(
+IDENTIFY_IMAGE: Operation[images.InspectedImage] = Operation(
     "identify_image", {_NODE: "images.kept_images:identify"}, "", *_IMAGE_ID
 )
 _HOLDINGS = (Field("keys", array), Field("recount", flag, False))
@@ -538,7 +538,7 @@ _TICKET_HANDLERS = {
 CONTAINER_TICKET: Operation[containers.ContainerTicketReply] = Operation(
     "container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET, traits=_NO_EVENT
 )
-RUN: Operation[containers.RunReply, containers.RunItem] = Operation(
+RUN: Operation[common.Empty, containers.RunItem] = Operation(
     "run",
     {_DEPLOY: "containers.one_offs:OneOffs.route", _MEMBER: "containers.one_offs:OneOffs.run"},
     f"{_POST}/run",
@@ -554,7 +554,7 @@ RUN: Operation[containers.RunReply, containers.RunItem] = Operation(
     ),
     traits=_STREAMS | _NO_EVENT,
 )
-RESOLVE_RUN: Operation[containers.ResolveRunReply, containers.ResolveRunItem] = Operation(
+RESOLVE_RUN: Operation[images.ResolveReply, images.ResolveItem] = Operation(
     "resolve_run",
     {_DEPLOY: "containers.one_offs:OneOffs.route", _MEMBER: "containers.one_offs:pin"},
     f"{_POST}/run/resolve",
@@ -563,7 +563,7 @@ RESOLVE_RUN: Operation[containers.ResolveRunReply, containers.ResolveRunItem] = 
     traits=_STREAMS | _NO_EVENT,
 )
 _START_HANDLERS = {_DEPLOY: "containers.one_offs:start", _MEMBER: "containers.one_offs:OneOffs.start"}
-START_RUN: Operation[containers.StartRunReply] = Operation(
+START_RUN: Operation[common.Empty] = Operation(
     "start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID, traits=_NO_EVENT
 )
 _END_HANDLERS = {_DEPLOY: "containers.one_offs:end", _MEMBER: "containers.one_offs:OneOffs.end"}
@@ -580,20 +580,20 @@ _ACCEPT = (_SLOT, Field("empty", flag, False))
 ACCEPT: Operation[volumes.AcceptReply] = Operation(
     "accept", {_ADMIN: "volumes.accept:accept"}, f"{_POST}/accept", *_ACCEPT, Field("low_memory", flag, False)
 )
-ACCEPT_FINDINGS: Operation[volumes.AcceptFindingsReply] = Operation(
+ACCEPT_FINDINGS: Operation[volumes.AcceptReply] = Operation(
     "accept_findings", {_MEMBER: "volumes.accept:accept_findings"}, "", *_ACCEPT
 )
 MOVES: Operation[volumes.MovesReply] = Operation("moves", {_VIEW: "volumes.moves:moves"}, f"{_GET}/moves")
 MOVE: Operation[volumes.MoveReply] = Operation(
     "move", {_DEPLOY: "volumes.moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN
 )
-CANCEL_MOVE: Operation[volumes.CancelMoveReply] = Operation(
+CANCEL_MOVE: Operation[volumes.MoveRow] = Operation(
     "cancel_move", {_DEPLOY: "volumes.moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE
 )
 BEGIN_MOVE: Operation[volumes.BeginMoveReply] = Operation(
     "begin_move", {_MEMBER: "volumes.moves:begin"}, "", _SLOT, _TO, _DRY_RUN
 )
-END_MOVE: Operation[volumes.EndMoveReply] = Operation("end_move", {_MEMBER: "volumes.moves:end"}, "", _SLOT, _FORCE)
+END_MOVE: Operation[volumes.MoveRow] = Operation("end_move", {_MEMBER: "volumes.moves:end"}, "", _SLOT, _FORCE)
 MOVE_PROGRESS: Operation[volumes.MoveProgressReply] = Operation("move_progress", {_MEMBER: "volumes.moves:progress"})
 DATA_CAPACITY: Operation[volumes.DataCapacityReply] = Operation("data_capacity", {_NODE: "volumes.moves:capacity"})
 DATA_TICKET: Operation[volumes.DataTicketReply] = Operation(
@@ -613,7 +613,7 @@ PROMOTE: Operation[replication.PromoteReply] = Operation(
     "promote", {_ADMIN: "replication.promote:promote"}, f"{_POST}/promote", _SLOT, _TO, _FORCE, _DRY_RUN
 )
 _PROMOTION = (_GROUP, _FORCE, Field("term", array), Field("plan", mapping))
-BEGIN_PROMOTION: Operation[replication.BeginPromotionReply] = Operation(
+BEGIN_PROMOTION: Operation[replication.PromoteReply] = Operation(
     "begin_promotion", {_MEMBER: "replication.promote:begin"}, "", *_PROMOTION
 )
 SNAPSHOTS: Operation[replication.SnapshotsReply] = Operation(
@@ -626,10 +626,10 @@ REMOVE_SNAPSHOT: Operation[replication.RemoveSnapshotReply] = Operation(
     "remove_snapshot", {_ADMIN: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
 )
 _SOURCE = (_GROUP, _PREPARED, Field("source", text(512)))
-BEGIN_SNAPSHOT_RESTORE: Operation[replication.BeginSnapshotRestoreReply] = Operation(
+BEGIN_SNAPSHOT_RESTORE: Operation[replication.RestoreSnapshotReply] = Operation(
     "begin_snapshot_restore", {_MEMBER: "replication.snapshots:go_back"}, "", *_SOURCE
 )
-DELETE_SNAPSHOT: Operation[replication.DeleteSnapshotReply] = Operation(
+DELETE_SNAPSHOT: Operation[replication.RemoveSnapshotReply] = Operation(
     "delete_snapshot", {_MEMBER: "replication.snapshots:delete"}, "", _GROUP, _PREPARED
 )
 _WANTED = (_GROUP, Field("name", text(512)), Field("held", array))
@@ -638,7 +638,7 @@ SNAPSHOT_TICKET: Operation[replication.SnapshotTicketReply] = Operation(
 )
 # A removed application has no members and no grants, so these are commands for the cluster, and take no ``app``.
 _REMOVED = Field("application", text(255))
-EXPORT_DATA: Operation[replication.ExportDataReply, replication.ExportDataItem] = Operation(
+EXPORT_DATA: Operation[replication.ExportDataReply, common.Progress] = Operation(
     "export_data",
     {_CLUSTER_ADMIN: "replication.export_data:export_data"},
     "POST /v1/export-data",
@@ -648,20 +648,20 @@ EXPORT_DATA: Operation[replication.ExportDataReply, replication.ExportDataItem] 
 REPORT_LEFT_DATA: Operation[replication.ReportLeftDataReply] = Operation(
     "report_left_data", {_NODE: "replication.export_host:report"}, "", _ID
 )
-EXPORT_LEFT_DATA: Operation[replication.ExportLeftDataReply, replication.ExportLeftDataItem] = Operation(
+EXPORT_LEFT_DATA: Operation[replication.ExportLeftDataReply, common.Empty] = Operation(
     "export_left_data",
     {_NODE: "replication.export_host:export"},
     "",
     *(_REMOVED, Field("groups", mapping), Field("claim", array), Field("kept", strings, None)),
     traits=_UNINTERRUPTIBLE,
 )
-END_LEFT_GROUPS: Operation[replication.EndLeftGroupsReply] = Operation(
+END_LEFT_GROUPS: Operation[common.Empty] = Operation(
     "end_left_groups", {_NODE: "replication.export_host:learn_ends"}, "", _ID, Field("records", mapping)
 )
 
 # Drills
 
-DRILL: Operation[drills.DrillReply, drills.DrillItem] = Operation(
+DRILL: Operation[drills.DrillReply, backups.JobStep] = Operation(
     "drill",
     {_ADMIN: "drills.operation:route", _MEMBER: "drills.operation:run"},
     f"{_POST}/drill",
@@ -679,10 +679,10 @@ _REPOSITORY, _READS = (
     (Field("repository", text(4096), None), Field("secret", lines(65_536), None)),
     _STREAMS | _MAY_BE_NEW,
 )
-BACKUP: Operation[backups.BackupReply, backups.BackupItem] = Operation(
+BACKUP: Operation[backups.BackupReply, backups.JobStep] = Operation(
     "backup", {_DEPLOY: "backups.backups:backup"}, f"{_POST}/backup", traits=_STREAMS
 )
-BACKUPS: Operation[backups.BackupsReply, backups.BackupsItem] = Operation(
+BACKUPS: Operation[backups.BackupsReply, backups.JobStep] = Operation(
     "backups",
     {_VIEW | _CLUSTER_ADMIN: "backups.backups:Repositories.backups"},
     f"{_POST}/backups/list",
@@ -690,7 +690,7 @@ BACKUPS: Operation[backups.BackupsReply, backups.BackupsItem] = Operation(
     traits=_READS,
 )
 _CHOICE = (*_REPOSITORY, Field("id", text(64), None))
-READ_BACKUP: Operation[backups.ReadBackupReply, backups.ReadBackupItem] = Operation(
+READ_BACKUP: Operation[backups.ReadBackupReply, backups.JobStep] = Operation(
     "read_backup",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.read"},
     f"{_POST}/backups/read",
@@ -698,7 +698,7 @@ READ_BACKUP: Operation[backups.ReadBackupReply, backups.ReadBackupItem] = Operat
     traits=_READS,
 )
 _RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _CREDENTIAL)
-RESTORE: Operation[backups.RestoreReply, backups.RestoreItem] = Operation(
+RESTORE: Operation[deploy.DeployReply, backups.JobStep] = Operation(
     "restore",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.restore"},
     "POST /v1/restore",
