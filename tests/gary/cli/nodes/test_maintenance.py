@@ -6,7 +6,7 @@ import json
 
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import a_node
-from tests.gary.cli.support import gary
+from tests.gary.cli.support import a_status, gary
 
 DRAINED = {"node": "ab", "name": "n1", "drained": True, "staying": [{"application": "shop", "slot": "db/1"}]}
 MOVE = {"slot": "web/1", "from": "n0", "to": "n1", "reason": "uneven"}
@@ -48,7 +48,7 @@ def test_rebalance_fails_only_if_a_stateless_replica_should_move_and_does_not(
 
 
 def test_status_lists_violated_constraints(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"status": {"name": "shop", "violations": [VIOLATION]}}
+    commands.answers = {"status": a_status("whole", violations=[VIOLATION])}
     page = gary(agent, "status", "shop").stdout
     assert "web/2 on n0: constraint a == b is not satisfied" in page
     assert "rebalance shop" in page
