@@ -21,18 +21,12 @@ from gary.spec.repositories import repository
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.backups import (
-        BackupReply,
-        BackupsReply,
-        JobStep,
-        ReadBackupReply,
-        RestoreReply,
-        RestoreStatus,
-    )
+    from gary.protocol.replies.backups import BackupReply, BackupsReply, JobStep, ReadBackupReply, RestoreStatus
     from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.deploy import DeployReply
     from gary.protocol.replies.drills import DrillReply
 
-    StreamItem = JobStep | Gap | BackupReply | BackupsReply | ReadBackupReply | RestoreReply | DrillReply
+    StreamItem = JobStep | Gap | BackupReply | BackupsReply | ReadBackupReply | DeployReply | DrillReply
 
 Result = TypeVar("Result")
 Item = TypeVar("Item", bound="StreamItem")
@@ -75,7 +69,7 @@ def _step_in(item: StreamItem) -> str | None:
     return item.get("progress")
 
 
-def begin_restore(agent: Client, found: ReadBackupReply, *, replaces: bool, is_quiet: bool) -> RestoreReply:
+def begin_restore(agent: Client, found: ReadBackupReply, *, replaces: bool, is_quiet: bool) -> DeployReply:
     """Create the external secrets that the cluster lacks, and deploy the spec of a backup. Return the response."""
     name, spec = found["name"], from_stored_json(found["spec"])
     values = {file.external: file.payload.data for file in external.external_files(spec) if file.payload}
@@ -102,7 +96,7 @@ def _has_secret(agent: Client, name: str) -> bool:
 
 
 def finish_restore(
-    agent: Client, found: ReadBackupReply, answer: RestoreReply, timeout_s: float, *, as_json: bool
+    agent: Client, found: ReadBackupReply, answer: DeployReply, timeout_s: float, *, as_json: bool
 ) -> RestoreStatus:
     """Wait until all data is back, however long that takes, and then as for a deploy. Return the last state."""
     app, started = answer["name"], time.monotonic()

@@ -3,7 +3,6 @@
 from typing import NotRequired, TypedDict, final
 
 from gary.protocol.replies.common import Fields
-from gary.protocol.replies.deploy import DeployReply
 
 
 @final
@@ -11,12 +10,6 @@ class JobStep(TypedDict):
     """What a backup, a restore or a drill is doing."""
 
     progress: str
-
-
-BackupItem = JobStep
-BackupsItem = JobStep
-ReadBackupItem = JobStep
-RestoreItem = JobStep
 
 
 class BackupFacts(TypedDict):
@@ -86,8 +79,6 @@ class ReadBackupReply(RestorePlan):
     content: str
     spec: Fields
 
-
-RestoreReply = DeployReply
 
 # The part of a status
 

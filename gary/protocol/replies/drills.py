@@ -2,10 +2,6 @@
 
 from typing import TypedDict, final
 
-from gary.protocol.replies.backups import JobStep
-
-DrillItem = JobStep
-
 
 class ComparedData(TypedDict):
     """A size is None if that side has no such data, or for the reason in ``unavailable``."""

@@ -2,7 +2,7 @@
 
 from typing import NotRequired, TypedDict, final
 
-from gary.protocol.replies.common import Empty, Fields, Progress
+from gary.protocol.replies.common import Fields
 
 # Snapshots
 
@@ -33,9 +33,6 @@ class RemoveSnapshotReply(SnapshotRow):
     """``hosts`` have deleted the snapshot, and ``remaining`` still keep it."""
 
     remaining: list[str]
-
-
-DeleteSnapshotReply = RemoveSnapshotReply
 
 
 SnapshotTicketReply = Fields
@@ -86,9 +83,6 @@ class RestoreSnapshotReply(RestorePoint):
     step: str
 
 
-BeginSnapshotRestoreReply = RestoreSnapshotReply
-
-
 class PromotedCopy(LocatedSnapshot):
     """``current_age_s``: for how long it may have been missing writes."""
 
@@ -106,8 +100,6 @@ class PromoteReply(OperationTarget):
     risk: str
     warning: NotRequired[str]
 
-
-BeginPromotionReply = PromoteReply
 
 # Groups
 
@@ -239,9 +231,6 @@ class ExportDataReply(TypedDict):
     warnings: list[str]
 
 
-ExportDataItem = Progress
-
-
 class LeftData(TypedDict):
     """``groups``: an encoded ``LeftCopy`` for each group's ID. ``owners``: the names of the hosts with other data."""
 
@@ -266,7 +255,3 @@ class ExportLeftDataReply(TypedDict):
     data: list[RankedData]
     skipped: list[list[str]]
     renamed: list[str]
-
-
-ExportLeftDataItem = Empty
-EndLeftGroupsReply = Empty

@@ -103,8 +103,6 @@ class NeedlessMove(ForSlots, Route):
 
 MoveReply = MoveRow | PendingMove | NeedlessMove
 BeginMoveReply = MoveRow | PendingMove
-CancelMoveReply = MoveRow
-EndMoveReply = MoveRow
 
 
 class MovesReply(TypedDict):
@@ -124,6 +122,7 @@ class DataCapacityReply(TypedDict):
     free_bytes: int
 
 
+@final
 class SourceStopping(TypedDict):
     """The source gives the ticket for the final copy only once its services have stopped."""
 
@@ -159,6 +158,3 @@ class AcceptReply(TypedDict):
     node: str
     node_name: str
     accepted: list[AcceptedProblem]
-
-
-AcceptFindingsReply = AcceptReply

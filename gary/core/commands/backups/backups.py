@@ -51,7 +51,8 @@ from gary.spec.repositories import repository, secret_file
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.backups import BackupReply, BackupsReply, JobStep, ReadBackupReply, RestoreReply
+    from gary.protocol.replies.backups import BackupReply, BackupsReply, JobStep, ReadBackupReply
+    from gary.protocol.replies.deploy import DeployReply
 
 COMMANDS_MAX = 8
 """How many commands may read repositories through this node at once."""
@@ -125,7 +126,7 @@ class Repositories:
 
     async def restore(
         self, here: CommandedNode, command: Command[JobStep], granted: Deployment | None = None
-    ) -> RestoreReply:
+    ) -> DeployReply:
         """Get the images and files of a spec from ``read_backup`` out of the snapshot ``content``, and deploy it."""
         name, deployment = _application(here, command, granted)
         spec = parse_spec(command, deployment)

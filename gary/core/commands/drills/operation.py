@@ -85,8 +85,7 @@ async def run(here: CommandedNode, command: Command[JobStep], original: Deployme
         try:
             await _run_in_time(here, steps, source, command["timeout_s"])
             if (instance := _instance(here, drill)) is not None:
-                logs = failure_logs(here, instance) if report["failures"] else []
-                report["logs"] = [{"slot": each["slot"], "lines": each["lines"]} for each in logs]
+                report["logs"] = failure_logs(here, instance) if report["failures"] else []
                 report["is_kept"] = not (instance.state.is_removed or ends_with_command(instance.state))
             failure = _public_failure(report, has_data=instance is not None and not source.failure)
         finally:

@@ -22,13 +22,8 @@ from gary.protocol.replies.replication import ExportLeftDataReply, LeftData
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.replication import (
-        ExportDataItem,
-        ExportDataReply,
-        ExportedRow,
-        RankedData,
-        ReportLeftDataReply,
-    )
+    from gary.protocol.replies.common import Progress
+    from gary.protocol.replies.replication import ExportDataReply, ExportedRow, RankedData, ReportLeftDataReply
 
 ANSWER_WAIT_S = 15.0
 """A host may first have to mount its stores."""
@@ -52,7 +47,7 @@ class _Survey:
     turn: int = 0
 
 
-async def export_data(here: CommandedNode, command: Command[ExportDataItem]) -> ExportDataReply:
+async def export_data(here: CommandedNode, command: Command[Progress]) -> ExportDataReply:
     name = command["application"]
     id = here.enrolment.id_of(name)
 

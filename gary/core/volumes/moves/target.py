@@ -165,7 +165,7 @@ class Receiver:
         name = here.cluster.display_name(move.source)
 
         def answered(response: DataTicketReply) -> None:
-            source = source_in(response, here.swim.member(move.source), name)
+            source = source_in(response, here.swim.member(move.source), name) if "port" in response else None
             if not self._is_wanted():
                 self._succeeded(_Step.COPY)
             elif error := here.cluster.address_error(move.source):
