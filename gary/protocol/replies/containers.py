@@ -3,7 +3,7 @@
 from typing import NotRequired, TypedDict, final
 
 from gary.protocol.replies.common import Empty, Gap
-from gary.protocol.replies.images import ResolveItem, ResolveReply, TicketFields
+from gary.protocol.replies.images import TicketFields
 from gary.protocol.replies.reports import FailureSummary
 
 
@@ -29,12 +29,6 @@ class RunItem(ContainerPlace):
     exit_code: NotRequired[int | None]
     warnings: NotRequired[list[str]]
     """Only Gary 0.17 sends them."""
-
-
-RunReply = Empty
-StartRunReply = Empty
-ResolveRunItem = ResolveItem
-ResolveRunReply = ResolveReply
 
 
 class EndRunReply(TypedDict):
@@ -99,15 +93,3 @@ class LogBatch(TypedDict):
 
 LogsItem = LogLine | MissingLogs | FailureLogs | LogBatch | Gap | Empty
 LogsReply = Empty | LogBatch
-LocalLogsItem = LogsItem
-LocalLogsReply = LogsReply
-FilteredLogsItem = LogsItem
-FilteredLogsReply = LogsReply
-PreviousLogsItem = LogsItem
-PreviousLogsReply = LogsReply
-LocalFilteredLogsItem = LogsItem
-LocalFilteredLogsReply = LogsReply
-LocalPreviousLogsItem = LogsItem
-LocalPreviousLogsReply = LogsReply
-LocalFilteredPreviousLogsItem = LogsItem
-LocalFilteredPreviousLogsReply = LogsReply

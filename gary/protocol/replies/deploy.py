@@ -2,7 +2,7 @@
 
 from typing import NotRequired, TypedDict, final
 
-from gary.protocol.replies.common import Fields, Progress
+from gary.protocol.replies.common import Fields
 from gary.protocol.replies.images import MovedTag, PinnedImage
 
 
@@ -106,13 +106,6 @@ class DeployReply(DeployDetails):
     without_network: list[str]
 
 
-ScaleReply = DeployReply
-RestartReply = DeployReply
-StopReply = DeployReply
-StartReply = DeployReply
-RollbackReply = DeployReply
-
-
 class KeptData(TypedDict):
     node_name: str
     names: list[str]
@@ -172,9 +165,6 @@ class RebalanceReply(TypedDict):
     failed: list[UnmovedSlot]
     violations: list[ViolationRow]
     truncated: NotRequired[bool]
-
-
-RebalanceItem = Progress
 
 
 class OfferSlotsReply(TypedDict, total=False):

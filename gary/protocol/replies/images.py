@@ -58,10 +58,6 @@ class InspectedImage(TypedDict):
     volumes: NotRequired[list[str] | None]
 
 
-AskEngineReply = InspectedImage
-IdentifyImageReply = InspectedImage
-
-
 class InspectImagesReply(TypedDict):
     images: dict[str, InspectedImage]
 

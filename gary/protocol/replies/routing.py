@@ -54,7 +54,3 @@ class RelayReply(TypedDict):
 @final
 class SignedCommandReply(TypedDict):
     sealed: bytes
-
-
-RelayItem = RelayReply
-SignedCommandItem = SignedCommandReply

@@ -27,14 +27,8 @@ from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.deploy import (
-        MovedSlot,
-        OfferSlotsReply,
-        RebalanceItem,
-        RebalanceReply,
-        UnmovedSlot,
-        ViolationRow,
-    )
+    from gary.protocol.replies.common import Progress
+    from gary.protocol.replies.deploy import MovedSlot, OfferSlotsReply, RebalanceReply, UnmovedSlot, ViolationRow
 
 POLL_S = 0.5
 REQUEST_WAIT_S = 2.0
@@ -46,7 +40,7 @@ PLANNED_MAX = 100
 """The maximum number of moves that a dry run lists."""
 
 
-async def rebalance(here: CommandedNode, command: Command[RebalanceItem], deployment: Deployment) -> RebalanceReply:
+async def rebalance(here: CommandedNode, command: Command[Progress], deployment: Deployment) -> RebalanceReply:
     if command.has_flag("dry_run"):
         planned = list(islice(_plan(here, deployment, ()), PLANNED_MAX + 1))
         moves = [row for move in planned[:PLANNED_MAX] for row in _rows(here, move, move.target)]
@@ -120,7 +114,7 @@ def _rows(here: CommandedNode, move: Relocation, target: NodeId) -> list[MovedSl
 class _Rebalance:
     """One run of ``gary rebalance``. It tries each slot at most once, and so always ends."""
 
-    def __init__(self, here: CommandedNode, deployment: Deployment, command: Command[RebalanceItem]) -> None:
+    def __init__(self, here: CommandedNode, deployment: Deployment, command: Command[Progress]) -> None:
         self._here = here
         self._deployment = deployment
         self._send = command.send
