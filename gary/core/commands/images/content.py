@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.images.io_requests import IssueTicket
@@ -15,6 +14,7 @@ from gary.model.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
     from gary.protocol.replies.images import ContentHoldingsReply, ContentTicketReply
+    from gary.protocol.replies.replication import SnapshotTicketReply
 
 
 async def holdings(here: CommandedNode, command: Command, deployment: Deployment) -> ContentHoldingsReply:
@@ -41,9 +41,10 @@ async def ticket(here: CommandedNode, command: Command, deployment: Deployment) 
     return {**issued.to_json(), "after": before}
 
 
-async def snapshot_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+async def snapshot_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> SnapshotTicketReply:
     """Reply with a ticket that lets the requesting peer pull a snapshot of replicated data."""
-    group, offer = here.replicator.groups(deployment.id).get(command["group"]), Future[Json]()
+    group = here.replicator.groups(deployment.id).get(command["group"])
+    offer: Future[SnapshotTicketReply] = Future()
     if group is None:
         raise CommandError(ErrorCode.NOT_FOUND, "it has no such replicated data")
     owner = here.supply.tickets.register(deployment.id, TicketOwner(command.asker, b""))
@@ -52,7 +53,7 @@ async def snapshot_ticket(here: CommandedNode, command: Command, deployment: Dep
         command["name"],
         command["held"],
         owner,
-        lambda t, more: offer.set({**asdict(t), **more}),
+        lambda t, more: offer.set({**t.to_json(), **more}),
         offer.fail,
     )
     return await offer
