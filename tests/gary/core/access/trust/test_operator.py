@@ -23,7 +23,7 @@ from gary.protocol import operations as ops
 CLUSTER = b"c" * 16
 KEY, STRANGER = KeyPair(b"k" * 32), KeyPair(b"s" * 32)
 NOW = 1_700_000_000.0
-ITEMS: list[Mapping[str, Any]] = [{"n": number} for number in range(5)]
+ITEMS: list[Mapping[str, Any]] = [{"name": "shop", "n": number} for number in range(5)]
 PLAN: Mapping[str, Any] = {"notes": [], "warnings": []}
 
 Answer = Mapping[str, Any]
