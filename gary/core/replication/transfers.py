@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.images.peer_requests import source_in
 from gary.core.io.snapshot_requests import OfferSnapshot, PullSnapshot
@@ -17,6 +17,9 @@ from gary.model.identity import NodeId
 from gary.protocol import operations as ops
 from gary.transfer.base import Interruption, Ticket
 from gary.volumes.replication.snapshots import PulledSnapshot
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.replication import SnapshotSize, SnapshotTicketReply
 
 RETRY_S = 1.0
 INCREMENT_ATTEMPTS = 3
@@ -73,7 +76,7 @@ class Transfers:
         if store.contents is None or source not in here.cluster.alive or not store.is_ready_for(PullSnapshot):
             return
 
-        def answered(response: Mapping[str, Any]) -> None:
+        def answered(response: SnapshotTicketReply) -> None:
             ticket = source_in(response, here.swim.member(source), group.name(source))
             parent, size_bytes = response.get("parent"), response.get("size_bytes", -1)
             shared_bytes = response.get("shared_bytes", -1)
@@ -172,7 +175,7 @@ class Transfers:
         name: str,
         held: Sequence[object],
         ticket_owner: str,
-        offered: Callable[[Ticket, Mapping[str, object]], None],
+        offered: Callable[[Ticket, SnapshotSize], None],
         failed: Callable[[str], None],
     ) -> None:
         """Issue a ticket for the snapshot ``name``. ``offered`` also gets its parent and the size to expect."""
@@ -190,5 +193,5 @@ class Transfers:
         assert group.store.contents is not None
         shared_bytes = next(stored.shared_bytes for stored in group.store.contents.snapshots if stored.name == name)
         size_bytes = min(wanted.size_bytes, changed_bytes) + shared_bytes
-        details = {"parent": request.parent, "size_bytes": size_bytes, "shared_bytes": shared_bytes}
+        details: SnapshotSize = {"parent": request.parent, "size_bytes": size_bytes, "shared_bytes": shared_bytes}
         group.here.questions.ask(request, lambda ticket: offered(ticket, details), failed)

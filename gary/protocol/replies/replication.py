@@ -3,6 +3,7 @@
 from typing import NotRequired, TypedDict, final
 
 from gary.protocol.replies.common import Fields
+from gary.protocol.replies.images import TicketFields
 
 # Snapshots
 
@@ -35,7 +36,16 @@ class RemoveSnapshotReply(SnapshotRow):
     remaining: list[str]
 
 
-SnapshotTicketReply = Fields
+class SnapshotSize(TypedDict):
+    """What a pull will send: an increment to the snapshot ``parent``, or a whole one if that is empty."""
+
+    parent: str
+    size_bytes: int
+    shared_bytes: int
+
+
+class SnapshotTicketReply(TicketFields, SnapshotSize):
+    pass
 
 
 # Operations
