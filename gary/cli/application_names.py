@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, TypeVar
 
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
@@ -13,6 +14,10 @@ from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import SummaryReply
+
+R = TypeVar("R")
 SEARCHED_MAX = 20
 """With more applications than this, the CLI does not search them for a service name, as each takes a request."""
 
@@ -65,16 +70,15 @@ def hint_if_service_name(agent: Client, name: str, command: Callable[[str], str]
 
 
 def applications(agent: Client) -> list[str]:
-    rows = agent.call(ops.PS).get("deployments", ())
-    return [row["name"] for row in rows if is_application(row)]
+    return [row["name"] for row in agent.call(ops.PS)["deployments"] if is_application(row)]
 
 
-def is_application(row: Answer) -> bool:
+def is_application(row: SummaryReply) -> bool:
     """Whether a row of ``gary ps`` is an application, and not a shared network or an external secret."""
-    return not row.get("network") and not row.get("secret")
+    return "network" not in row and "secret" not in row
 
 
-def query_application(agent: Client, operation: Operation, app: str | None) -> Answer:
+def query_application(agent: Client, operation: Operation[R], app: str | None) -> R:
     name = application(agent, app)
     with hint_if_service_name(agent, name, lambda found: shell_command("gary {} {}", operation.name, found)):
         return agent.call(operation, app=name)

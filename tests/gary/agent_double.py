@@ -10,6 +10,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from gary import __version__
 from gary.api.connections import Limits
 from gary.api.server import Answer, Api, Arguments
 from gary.config import ControlSocket
@@ -17,7 +18,7 @@ from gary.model.errors import CommandError, ErrorCode
 
 CLUSTER = b"c" * 16
 FIRST_QUESTIONS: dict[str, Any] = {
-    "version": {"cluster": CLUSTER.hex()},
+    "version": {"version": __version__, "protocol": 1, "node": "a" * 32, "name": "node-a", "cluster": CLUSTER.hex()},
     "holders": {"deployment": "0", "here": True, "holders": []},
     "resolve": [{"node": "a", "services": {}, "notes": []}],
     "placement": CommandError(ErrorCode.UNAVAILABLE, "no member has answered"),
@@ -27,7 +28,7 @@ EMPTY_CLUSTER: dict[str, object] = {
     "ps": {"deployments": [], "elsewhere": [], "unanswered": []},
     "nodes": {"nodes": []},
 }
-"""Responses to the two requests with which ``gary drain`` and ``gary leave`` begin."""
+"""Default responses to the two requests with which ``gary drain`` and ``gary leave`` begin."""
 
 
 @dataclass
@@ -55,7 +56,7 @@ class PreparedCommands:
         self.asked.append((op, args))
         if op in self.endless:
             await asyncio.Event().wait()
-        answer = self.answers.get(op, FIRST_QUESTIONS.get(op, {}))
+        answer = self.answers.get(op, (FIRST_QUESTIONS | EMPTY_CLUSTER).get(op, {}))
         if isinstance(answer, list):
             answer = answer.pop(0) if len(answer) > 1 else answer[0]
         if isinstance(answer, BaseException):

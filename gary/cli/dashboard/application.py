@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from gary.cli.backups.backup_output import age, status_lines
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.dashboard.timeline import timeline
 from gary.cli.drills.drill_output import drill_lines
 from gary.cli.networks.addresses_output import port_list
-from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
+from gary.cli.output.cells import local_time, reason_cell
 from gary.cli.replication.replication_output import promotion_advice
 from gary.cli.status.events_output import event_line
 from gary.cli.status.problems_output import causes_with_fixes, other_titles
@@ -23,6 +23,12 @@ from gary.cli.status.replica_table import displayed_slots, problem_lines
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.containers import LogLine
+    from gary.protocol.replies.deploy import GenerationRow
+    from gary.protocol.replies.replication import CopyRow, GroupRow
+    from gary.protocol.replies.status import AddressRow, ScheduleRow, ServiceRow, SlotRow, StatusReply
 
 REPLICAS_MAX: Final = 100
 LOG_LINES_MAX: Final = 200
@@ -36,14 +42,13 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     status = data.call(ops.STATUS, app=app, brief=True)
     if status is None:
         return [data.placeholder("status", app, True)]
-    copies = as_mapping(status.get("resilience"))
+    copies = status["resilience"]
     problems = lines([*causes_with_fixes(status), *problem_lines(status), *other_titles(status)])
     events = data.fetch(
         ("events", app), lambda agent: [each for each in agent.stream(ops.EVENTS, app=app) if "at" in each]
     )
-    slots = rows_of(status, "slots")
     return [
-        tag("p", badge(status["state"]), f" generation {status['generation']}, stored on {copies.get('have')} hosts"),
+        tag("p", badge(status["state"]), f" generation {status['generation']}, stored on {copies['have']} hosts"),
         problems and section("Problems", problems),
         _addresses(status),
         _services(app, status),
@@ -52,7 +57,7 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
             *(
                 [data.placeholder("events", app)]
                 if events is None
-                else timeline(spans_by_slot(events, slots), time.time())
+                else timeline(spans_by_slot(events, status["slots"]), time.time())
             ),
         ),
         _replicas(app, status),
@@ -76,144 +81,142 @@ def _losses(data: PageData, app: str) -> Node:
     return found and section("If a host or zone is lost", found)
 
 
-def _shortfall(status: Answer) -> str:
+def _shortfall(status: StatusReply) -> str:
     """Return the state in which to show a missing replica. It is no fault while a deploy is replacing it."""
     return "degraded" if status["state"] == "degraded" else "converging"
 
 
-def _addresses(status: Answer) -> Node:
-    def row(each: Answer) -> list[Node]:
+def _addresses(status: StatusReply) -> Node:
+    def row(each: AddressRow) -> list[Node]:
         holder = badge("failing" if each["problem"] else "healthy", each["node_name"] or "none")
         return [each["address"], holder, ", ".join(each["services"]), port_list(each), each["claim"]]
 
     rows, headings = (
-        [*map(row, rows_of(status, "addresses"))],
+        [*map(row, status["addresses"])],
         ("Address", "Holder", "Services", "Ports", "Claimed with"),
     )
     return section("Addresses", table("Addresses", headings, rows)) if rows else None
 
 
-def _services(app: str, status: Answer) -> Node:
-    updates = {row["service"]: row for row in rows_of(status, "updates")}
+def _services(app: str, status: StatusReply) -> Node:
+    updates = {row["service"]: row for row in status["updates"]}
 
-    def row(service: Answer) -> list[Node]:
+    def row(service: ServiceRow) -> list[Node]:
         name, wanted, update = service["name"], service["wanted"], updates.get(service["name"])
         healthy = f"{service['healthy']} of {wanted}"
-        state = (
-            "stopped" if service.get("stopped") else "healthy" if service["healthy"] >= wanted else _shortfall(status)
-        )
+        state = "stopped" if service["stopped"] else "healthy" if service["healthy"] >= wanted else _shortfall(status)
         progress = meter(service["updated"] / max(1, wanted), f"{service['updated']} of {wanted}")
         phase = update and tag("span", " ", badge(update["state"]), tag("small", reason_cell(update["reason"])))
-        labels = lines(f"{key}={value}" for key, value in as_mapping(service.get("labels")).items())
+        labels = lines(f"{key}={value}" for key, value in service["labels"].items())
         image = service["image"] or service["runtime"]
-        if service.get("is_claim"):
+        if service["is_claim"]:
             return [name, "claim command", None, image, labels]
         return [
             name,
-            badge(state, "" if service.get("stopped") else healthy),
+            badge(state, "" if service["stopped"] else healthy),
             tag("span", progress, phase or None),
             image,
             labels,
         ]
 
     headings = ("Service", "Healthy", "Up to date", "Image", "Labels")
-    return section("Services", table(f"Services of {app}", headings, map(row, rows_of(status, "services"))))
+    return section("Services", table(f"Services of {app}", headings, map(row, status["services"])))
 
 
-def _replicas(app: str, status: Answer) -> Node:
-    def row(slot: Answer) -> list[Node]:
+def _replicas(app: str, status: StatusReply) -> Node:
+    def row(slot: SlotRow) -> list[Node]:
         logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
         state = badge(_shortfall(status), "unassigned") if slot["state"] == "unassigned" else badge(slot["state"])
         generation, reason = str(slot["generation"] or ""), reason_cell(slot["reason"])
         return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
 
     slots = sorted(displayed_slots(status), key=lambda slot: slot["state"] in ("healthy", "completed"))
-    hidden = max(0, len(slots) - REPLICAS_MAX) + sum(as_mapping(status.get("unlisted")).values())
+    hidden = max(0, len(slots) - REPLICAS_MAX) + sum(status["unlisted"].values())
     headings = ("Replica", "State", "Host", "Generation", "Restarts", "Reason", "Logs")
     more = note(f"{hidden} more: ", Command(shell_command("gary status {} --json", app))) if hidden else None
     return section("Replicas", table("Replicas", headings, map(row, slots[:REPLICAS_MAX])), more)
 
 
-def _copies(app: str, status: Answer) -> Node:
-    def copy(each: Answer) -> Node:
-        state = "late" if each["is_late"] else "behind" if each.get("is_behind") else "current"
+def _copies(app: str, status: StatusReply) -> Node:
+    def copy(each: CopyRow) -> Node:
+        state = "late" if each["is_late"] else "behind" if each["is_behind"] else "current"
         state = state if each["is_reachable"] else "unreachable"
-        state = "damaged" if each.get("is_damaged") else state
+        state = "damaged" if each["is_damaged"] else state
         old = "no snapshot yet" if each["age_s"] is None else f"{each['age_s']} s old"
         return tag("span", badge(state), f" {each['node_name']}, {old}")
 
-    def row(group: Answer) -> list[Node]:
-        waiting = as_mapping(group["waiting"])
+    def row(group: GroupRow) -> list[Node]:
+        waiting = group["waiting"]
         hint = promotion_advice(app, group)
-        advice: tuple[Node, ...] = (hint.advice, Command(hint.command)) if waiting.get("needs_operator") else ()
-        problems = lines(filter(None, (waiting.get("reason"), *group["problems"], *advice)))
+        advice: tuple[Node, ...] = (hint.advice, Command(hint.command)) if waiting and waiting["needs_operator"] else ()
+        problems = lines(filter(None, (waiting["reason"] if waiting else "", *group["problems"], *advice)))
         return [group["name"], group["mode"], group["home"], lines(map(copy, group["copies"])), problems]
 
-    groups = rows_of(status, "replication")
+    groups = status.get("replication", ())
     replicated = {slot for group in groups for slot in group["slots"]}
     rows = [*map(row, groups)]
-    homes = {each["slot"]: each["node_name"] for each in rows_of(status, "data") if each["slot"] not in replicated}
+    homes = {each["slot"]: each["node_name"] for each in status["data"] if each["slot"] not in replicated}
     rows += ([slot, "not replicated", host, "none", None] for slot, host in homes.items())
     return section("Data", table("Data", ("Replica", "Mode", "Home", "Copies", "Attention"), rows)) if rows else None
 
 
-def _backups(app: str, status: Answer) -> Node:
-    if not (backup := as_mapping(status.get("backup"))):
+def _backups(app: str, status: StatusReply) -> Node:
+    if not (backup := status.get("backup")):
         return None
-    last = as_mapping(backup["last"])
+    last = backup["last"]
     state = "failed" if backup["failure"] else "overdue" if backup["is_overdue"] else "current" if last else "none yet"
     head = tag("p", badge(state), f" The last backup was made {age(last['age_s'])}." if last else None)
     commands = [("Back up now", shell_command("gary backup {}", app)), ("List", shell_command("gary backups {}", app))]
     return section("Backups", head, lines(status_lines(status)), actions(commands))
 
 
-def _drills(app: str, status: Answer) -> Node:
+def _drills(app: str, status: StatusReply) -> Node:
     if status.get("drill_of"):
         return section("Drills", lines(drill_lines(status)))
     commands = [("From a copy", shell_command("gary drill {}", app))] if status.get("replication") else []
     commands += [("From a backup", shell_command("gary drill {} --backup", app))] if status.get("backup") else []
-    if not (drills := rows_of(status, "drills")) and not commands:
+    if not (drills := status.get("drills", ())) and not commands:
         return None
     state = "none yet" if not drills else "passed" if all(row["passed"] for row in drills) else "failed"
     return section("Drills", tag("p", badge(state)), lines(drill_lines(status)), actions(commands))
 
 
-def _schedules(status: Answer) -> Node:
-    def row(job: Answer) -> list[Node]:
+def _schedules(status: StatusReply) -> Node:
+    def row(job: ScheduleRow) -> list[Node]:
         last = next(
             (tag("span", badge(run["result"]), f" {local_time(run['scheduled_at'])}") for run in job["runs"]), None
         )
         return [job["service"], f"{job['schedule']} ({job['timezone']})", last, local_time(job["next_at"])]
 
-    rows = [*map(row, rows_of(status, "schedules"))]
+    rows = [*map(row, status["schedules"])]
     return section("Schedules", table("Schedules", ("Job", "Schedule", "Last run", "Next run"), rows)) if rows else None
 
 
-def _endpoints(data: PageData, app: str, status: Answer) -> Node:
-    answer = data.call(ops.ENDPOINTS, app=app) or {}
+def _endpoints(data: PageData, app: str, status: StatusReply) -> Node:
+    answer = data.call(ops.ENDPOINTS, app=app)
     rows: list[list[Node]] = [
         [
             each["service"],
             f"port {each['port']}/{each['protocol']}",
             "on its entry hosts" if each["entries"] else "on all its hosts",
         ]
-        for each in rows_of(status, "ingress")
+        for each in status["ingress"]
     ]
     rows += (
         [each["slot"], f"{each['address']}:{each['port']}", f"to port {each['container_port']}/{each['protocol']}"]
-        for each in rows_of(answer, "endpoints")[:REPLICAS_MAX]
+        for each in (answer["endpoints"][:REPLICAS_MAX] if answer else ())
     )
-    services = {service["name"] for service in rows_of(status, "services")}
+    services = {service["name"] for service in status["services"]}
     rows += (
         [each["name"], ", ".join(each["addresses"]), f"in the private network {each['network']}"]
-        for each in rows_of(answer, "names")
+        for each in (answer["names"] if answer else ())
         if each["name"] in services
     )
     return section("Endpoints", table("Endpoints", ("Name", "Address", "Reach"), rows)) if rows else None
 
 
 def _history(data: PageData, app: str) -> Node:
-    def row(each: Answer) -> list[Node]:
+    def row(each: GenerationRow) -> list[Node]:
         changes = lines(f"{change['service']}: {change['detail'] or change['action']}" for change in each["changes"])
         rollback = (
             Command(shell_command("gary rollback {} {}", app, each["generation"])) if each["can_roll_back"] else None
@@ -224,22 +227,18 @@ def _history(data: PageData, app: str) -> Node:
     if (answer := data.call(ops.HISTORY, app=app)) is None:
         return section("History", data.placeholder("history", app))
     headings = ("Generation", "When", "What", "Outcome", "Changes", "Go back")
-    return section("History", table("History", headings, map(row, rows_of(answer, "generations"))))
+    return section("History", table("History", headings, map(row, answer["generations"])))
 
 
-def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
-    slots = [
-        row["slot"] for row in rows_of(status, "slots") if row["node"] and source in ("", row["service"], row["slot"])
-    ]
+def _logs(data: PageData, app: str, source: str, status: StatusReply) -> Node:
+    slots = [row["slot"] for row in status["slots"] if row["node"] and source in ("", row["service"], row["slot"])]
     shown = source if len(slots) <= LOG_REPLICAS_MAX else slots[0]
     service, _, index = shown.partition("/")
 
-    def read(agent: Client) -> list[Answer]:
+    def read(agent: Client) -> list[LogLine]:
         arguments = {"app": app, "service": service or None, "index": index or None, "tail": LOG_LINES_MAX // 4}
         try:
-            items: list[Answer] = [
-                item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item
-            ]
+            items = [item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item]
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
                 raise
@@ -247,12 +246,12 @@ def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
         return sorted(items, key=lambda item: (item.get("timestamp", ""), item["slot"]))[-LOG_LINES_MAX:]
 
     items = data.fetch(("logs", app, shown), read)
-    names = ["", *(each["name"] for each in rows_of(status, "services")), *([source] if "/" in source else ())]
+    names = ["", *(each["name"] for each in status["services"]), *([source] if "/" in source else ())]
     choices = (
         link(name or "all", "app", app, name, aria_current=str(name == source).lower(), data_scroll="Logs")
         for name in names
     )
-    rows = [tag("div", tag("b", item["slot"]), " ", str(item["line"])) for item in items or ()]
+    rows = [tag("div", tag("b", item["slot"]), " ", item["line"]) for item in items or ()]
     return section(
         "Logs",
         tag("nav.choices", *choices, aria_label="Source of the logs"),
@@ -265,17 +264,18 @@ def _console(label: str, rows: Sequence[Node]) -> Node:
     return tag("div.console", *rows, tabindex=0, role="region", aria_label=label)
 
 
-def _commands(app: str, status: Answer, chosen: str) -> Node:
-    services = [each for each in rows_of(status, "services") if not each.get("is_claim")]
-    service = next((each for each in services if each["name"] == chosen), next(iter(services), {}))
-    name, is_stopped = service.get("name", ""), any(each.get("stopped") for each in services)
+def _commands(app: str, status: StatusReply, chosen: str) -> Node:
+    services = [each for each in status["services"] if not each["is_claim"]]
+    service = next((each for each in services if each["name"] == chosen), next(iter(services), None))
+    name, wanted = (service["name"], service["wanted"]) if service else ("", 1)
+    is_stopped = any(each["stopped"] for each in services)
     return section(
         "Commands",
         actions(
             [
                 ("Follow the logs", shell_command("gary logs {} -f", app)),
                 ("Open a shell", shell_command("gary exec {}/{} -it -- sh", app, name)),
-                ("Scale", shell_command("gary scale {} {}={}", app, name, service.get("wanted", 1))),
+                ("Scale", shell_command("gary scale {} {}={}", app, name, wanted)),
                 ("Restart", shell_command("gary restart {}", app)),
                 ("Roll back", shell_command("gary rollback {}", app)),
                 ("Spread the replicas", shell_command("gary rebalance {}", app)),

@@ -6,13 +6,17 @@ import threading
 import time
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import MISREADINGS, Client
 from gary.cli.exit_codes import AgentUnreachable
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.protocol import operations as ops
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import NodesReply
+
+T = TypeVar("T")
 RESPONSE_TIMEOUT_S: Final = 4.0
 PAUSE_S: Final = 0.5
 """The least pause between two requests of a feed. After a slow request, it pauses for as long as that took."""
@@ -34,7 +38,16 @@ class Agents:
     def current(self) -> Client:
         return self._clients[self._index]
 
-    def nodes(self) -> Answer:
+    def read(self, reader: Callable[[Client], T]) -> T:
+        """Call ``reader`` with the current agent. If it fails on a malformed response, raise ``CommandError``."""
+        agent = self.current
+        try:
+            return reader(agent)
+        except MISREADINGS:
+            agent.check_responses()
+            raise
+
+    def nodes(self) -> NodesReply:
         """Ask for the nodes, which an agent answers alone. So only its own failure makes this fail."""
         agent = self.current
         try:

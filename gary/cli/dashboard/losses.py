@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.cli.connection.client import Answer, Client
+from typing import TYPE_CHECKING
+
+from gary.cli.connection.client import Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.status.what_if_facts import (
@@ -15,14 +17,16 @@ from gary.cli.status.what_if_facts import (
     memory_notes,
     protection_lines,
 )
-from gary.core.client.what_if.prediction import Outcome
 from gary.core.commands.node_names import listed
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.cli.status.loss_types import DetailedLoss, NamedLoss, ReplicaLoss
 
-def _each_loss(agent: Client) -> tuple[list[Answer], list[str]]:
+
+def _each_loss(agent: Client) -> tuple[list[NamedLoss], list[str]]:
     facts = cluster_facts(agent.call)
-    return [*facts.each_loss()], [*facts.left_out]
+    return facts.each_loss(), [*facts.left_out]
 
 
 def losses_page(data: PageData) -> list[Node]:
@@ -40,17 +44,17 @@ def losses_page(data: PageData) -> list[Node]:
     return [*parts, *map(note, left_out), section("Commands", actions([("Print this", "gary what-if")]))]
 
 
-def _summary(loss: Answer) -> list[Node]:
+def _summary(loss: NamedLoss) -> list[Node]:
     counts = (badge(text, str(count)) if (count := loss["counts"][each]) else None for each, text in HEADINGS.items())
     writes = None if loss["lost_writes_s"] is None else f"up to {loss['lost_writes_s']} s"
     return [link(loss["name"], "what-if", loss["kind"], loss["name"]), *counts, writes]
 
 
 def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
-    def predict(agent: Client) -> tuple[Answer, list[str]]:
+    def predict(agent: Client) -> tuple[DetailedLoss, list[str]]:
         facts = cluster_facts(agent.call)
         lost = facts.lost_nodes([name], []) if kind == "node" else facts.lost_nodes([], [name])
-        return facts.loss(lost) | facts.protection_without(lost), [*facts.left_out]
+        return facts.detailed_loss(lost), [*facts.left_out]
 
     if (found := data.fetch(("what-if", kind, name), predict)) is None:
         return [data.placeholder("what-if", kind, name)]
@@ -77,7 +81,8 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
     ]
 
 
-def _replica(row: Answer) -> list[Node]:
-    remedy = row["remedy"] and tag("span", Command(row["remedy"]["command"]), tag("small", row["remedy"]["effect"]))
+def _replica(row: ReplicaLoss) -> list[Node]:
+    fix = row["remedy"]
+    remedy = tag("span", Command(fix["command"]), tag("small", fix["effect"])) if fix else None
     replica = link(f"{row['application']}/{row['slot']}", "app", row["application"])
-    return [replica, badge(HEADINGS[Outcome(row["outcome"])]), detail(row), remedy]
+    return [replica, badge(HEADINGS[row["outcome"]]), detail(row), remedy]

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.dashboard.elements import Element, note
 from gary.cli.dashboard.feeds import Agents, Feeds, Reading
 from gary.protocol.operations import Operation
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow, NodesReply
 
 T = TypeVar("T")
 
@@ -22,15 +25,16 @@ class PageData:
         self.readings: dict[Hashable, Reading] = {"nodes": feeds.read("nodes", agents.nodes)}
 
     @property
-    def nodes(self) -> list[Answer]:
-        return list((self.readings["nodes"].value or {}).get("nodes", ()))
+    def nodes(self) -> list[NodeRow | ExpelledNode]:
+        reply: NodesReply | None = self.readings["nodes"].value
+        return reply["nodes"] if reply else []
 
     def fetch(self, key: Hashable, ask: Callable[[Client], T]) -> T | None:
-        reading = self.readings[key] = self._feeds.read(key, lambda: ask(self._agents.current))
+        reading = self.readings[key] = self._feeds.read(key, lambda: self._agents.read(ask))
         value: T | None = reading.value
         return value
 
-    def call(self, operation: Operation, **arguments: Any) -> Answer | None:
+    def call(self, operation: Operation[T], **arguments: object) -> T | None:
         """Return the last answer to an operation. Its key is the name of the operation and its arguments."""
         return self.fetch((operation.name, *arguments.values()), lambda agent: agent.call(operation, **arguments))
 

@@ -12,13 +12,17 @@ from gary.cli.dashboard.overview import overview_page
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import local_time
 from gary.cli.output.slot_labels import SlotLabels
+from gary.model.errors import CommandError
 from gary.text.printable import printable
 
 
 def render(path: list[str], agents: Agents, feeds: Feeds, suggested: Callable[[str], str]) -> dict[str, object]:
     """Return the page's ``title`` and ``content``, the node that it comes ``from``, and why it is ``stale``."""
     data = PageData(agents, feeds)
-    title, content = _page(path, data)
+    try:
+        title, content = agents.read(lambda _: _page(path, data))
+    except CommandError as error:
+        title, content = "Cannot show this page", [note(error.message)]
     rename = SlotLabels(lambda: {"nodes": data.nodes}).rename
 
     def shown(text: str) -> str:
@@ -27,7 +31,7 @@ def render(path: list[str], agents: Agents, feeds: Feeds, suggested: Callable[[s
     return {
         "title": shown(title),
         "content": [plain(node, shown, suggested) for node in (tag("h1", title, tabindex=-1), *content) if node],
-        "from": shown(next((node["name"] for node in data.nodes if node.get("self")), "")),
+        "from": shown(next((node["name"] for node in data.nodes if "address" in node and node["self"]), "")),
         "stale": shown(_staleness(data)),
         "loading": any(each.value is None and not each.error for each in data.readings.values()),
     }

@@ -6,13 +6,16 @@ events cannot be read.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from gary.model.identity import Slot
 
-Json = Mapping[str, Any]
+if TYPE_CHECKING:
+    from gary.protocol.replies.events import EventRow
+    from gary.protocol.replies.status import SlotRow
+
 SAME_LOSS_S: Final = 15.0
 """Members notice one loss within this time of each other."""
 
@@ -28,7 +31,7 @@ class Span:
     is_lost: bool = False
 
 
-def spans_by_slot(events: Sequence[Json], slots: Sequence[Json]) -> dict[Slot, list[Span]]:
+def spans_by_slot(events: Sequence[EventRow], slots: Sequence[SlotRow]) -> dict[Slot, list[Span]]:
     """Return the spans of each slot, oldest first. ``events`` are sorted by time, and ``slots`` are from its status."""
     spans: dict[tuple[Slot, str], list[Span]] = {}
     for at_s, slot, host, state in _changes(events):
@@ -40,7 +43,7 @@ def spans_by_slot(events: Sequence[Json], slots: Sequence[Json]) -> dict[Slot, l
             own[-1] = replace(own[-1], end_s=at_s, is_lost=state == "lost")
         if state not in ("lost", "withdrawn"):
             own.append(Span(host, "healthy" if state == "back" else state, at_s))
-    running = {(row["slot"], row["node_name"]): row["state"] for row in slots if row.get("node_name")}
+    running = {(row["slot"], name): row["state"] for row in slots if (name := row["node_name"])}
     found: dict[Slot, list[Span]] = {row["slot"]: [] for row in slots}
     for slot, host in dict.fromkeys((*spans, *running)):
         own = spans.get((slot, host), [])
@@ -52,16 +55,16 @@ def spans_by_slot(events: Sequence[Json], slots: Sequence[Json]) -> dict[Slot, l
     return {slot: sorted(own, key=lambda span: span.start_s or 0.0) for slot, own in found.items()}
 
 
-def _changes(events: Sequence[Json]) -> Iterator[tuple[float, Slot, str, str]]:
+def _changes(events: Sequence[EventRow]) -> Iterator[tuple[float, Slot, str, str]]:
     losses = [event for event in events if event.get("state") == "lost"]
     for event in events:
-        if event.get("kind") == "promise" and event.get("state"):
+        if event["kind"] == "promise" and event.get("state"):
             yield event["at"], event["slot"], event["node_name"], event["state"]
         elif event.get("host") and not (event["state"] == "lost" and _is_reporter_cut_off(event, losses)):
             yield from ((event["at"], slot, event["host"], event["state"]) for slot in event.get("slots", ()))
 
 
-def _is_reporter_cut_off(loss: Json, losses: Iterable[Json]) -> bool:
+def _is_reporter_cut_off(loss: EventRow, losses: Iterable[EventRow]) -> bool:
     """Whether more members lost the node that reports ``loss`` than lost the node that it names."""
     near = [other for other in losses if abs(other["at"] - loss["at"]) <= SAME_LOSS_S]
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput
 from gary.cli.options import AsJson
 from gary.cli.subcommands import subcommand
@@ -26,6 +25,7 @@ if TYPE_CHECKING:
     from gary.cli.demo.cluster import DemoAgent, DemoCluster
     from gary.cli.demo.engines import Engine
     from gary.cli.demo.view import DemoView
+    from gary.protocol.replies.status import StatusReply
 
 NODES = 5
 STAGE_TIMEOUT_S = 60.0
@@ -140,18 +140,18 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
 def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     """Kill the node that received the deploy, to show that no node is special, and wait for the failover."""
     victim, witness = cluster.agents[0], cluster.agents[1]
-    before = _status(witness, "demo") or _status(victim, "demo") or {}
-    lost = [slot.get("slot") for slot in before.get("slots", ()) if slot.get("node") == victim.node]
-    wanted = sum(service["wanted"] for service in before.get("services", ()))
+    before = _status(witness, "demo") or _status(victim, "demo")
+    lost = [slot["slot"] for slot in before["slots"] if slot["node"] == victim.node] if before else []
+    wanted = sum(service["wanted"] for service in before["services"]) if before else 0
     view.tell(f"Killing {victim.name} with its {len(lost)} containers …")
     started = time.monotonic()
     cluster.kill(victim)
     noticed: list[float] = []
 
-    def has_recovered(status: Answer) -> bool:
+    def has_recovered(status: StatusReply) -> bool:
         if not noticed and _is_reported_dead(status, victim):
             noticed.append(time.monotonic() - started)
-        elsewhere = all(slot.get("node") != victim.node for slot in status.get("slots", ()))
+        elsewhere = all(slot["node"] != victim.node for slot in status["slots"])
         return bool(noticed) and elsewhere and _is_settled(status, wanted)
 
     status = _watch(witness, "demo", view, started, has_recovered)
@@ -185,14 +185,16 @@ def _remove(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     return {"removed everywhere": time.monotonic() - started}
 
 
-def _holders(status: Answer, slots: Container[object] | None = None) -> str:
+def _holders(status: StatusReply, slots: Container[str] | None = None) -> str:
     """Format how many replicas each node runs, such as ``node-1 (2)``. If ``slots`` is given, count only those."""
-    counted = [slot for slot in status.get("slots", ()) if slots is None or slot.get("slot") in slots]
-    counts = Counter(str(slot.get("node_name")) for slot in counted)
+    counted = [slot for slot in status["slots"] if slots is None or slot["slot"] in slots]
+    counts = Counter(str(slot["node_name"]) for slot in counted)
     return ", ".join(f"{name} ({count})" for name, count in sorted(counts.items()))
 
 
-def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Callable[[Answer], bool]) -> Answer:
+def _watch(
+    agent: DemoAgent, app: str, view: DemoView, started: float, done: Callable[[StatusReply], bool]
+) -> StatusReply:
     """Poll and display the deployment's status until ``done`` returns true, and return that status.
 
     Raises ``DemoFailed`` with the unhealthy replicas after a timeout.
@@ -200,7 +202,7 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
     from gary.cli.demo.cluster import DemoFailed
     from gary.cli.status.replica_table import problem_lines
 
-    status: Answer | None = None
+    status: StatusReply | None = None
     while time.monotonic() - started < STAGE_TIMEOUT_S:
         status = _status(agent, app) or status
         if status is not None:
@@ -208,11 +210,11 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
             if done(status):
                 return status
         time.sleep(POLL_INTERVAL_S)
-    missing = (f"  {line}" for line in problem_lines(status or {}))
+    missing = [f"  {line}" for line in problem_lines(status)] if status else []
     raise DemoFailed(f"{app} did not converge within {STAGE_TIMEOUT_S:.0f} s:", *missing)
 
 
-def _status(agent: DemoAgent, app: str) -> Answer | None:
+def _status(agent: DemoAgent, app: str) -> StatusReply | None:
     try:
         return agent.client.call(ops.STATUS, app=app)
     except CommandError as error:
@@ -233,20 +235,20 @@ def _wait_until(condition: Callable[[], bool], otherwise: str) -> None:
 
 def _alive(agent: DemoAgent) -> int:
     try:
-        return sum(node.get("status") == "alive" for node in agent.client.call(ops.NODES)["nodes"])
+        return sum(node["status"] == "alive" for node in agent.client.call(ops.NODES)["nodes"])
     except AgentUnreachable:
         return 0
 
 
-def _is_settled(status: Answer, wanted: int) -> bool:
+def _is_settled(status: StatusReply, wanted: int) -> bool:
     """Whether each replica is healthy and runs once. On a slow machine, a false alarm can start one twice."""
-    slots = status.get("slots", ())
-    healthy = {slot.get("slot") for slot in slots if slot.get("state") == "healthy"}
+    slots = status["slots"]
+    healthy = {slot["slot"] for slot in slots if slot["state"] == "healthy"}
     return len(slots) == len(healthy) == wanted
 
 
-def _is_reported_dead(status: Answer, victim: DemoAgent) -> bool:
-    seen = [member.get("status") for member in status.get("members", ()) if member.get("node") == victim.node]
+def _is_reported_dead(status: StatusReply, victim: DemoAgent) -> bool:
+    seen = [member["status"] for member in status["members"] if member["node"] == victim.node]
     return not seen or seen[0] not in ("alive", "suspect")
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
 
 from rich import box
 from rich.console import Group, RenderableType
@@ -11,9 +11,11 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gary.cli.connection.client import Answer
 from gary.cli.status.replica_table import slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import SlotRow, StatusReply
 
 _UP_STATES = ("alive", "suspect", "not used")
 _STATE_STYLES = {"healthy": "green", "starting": "yellow"}
@@ -23,7 +25,7 @@ class DemoView(Protocol):
     def tell(self, text: str) -> None:
         """Print a message about the start or the result of a stage of the demo."""
 
-    def update(self, status: Answer, elapsed_s: float) -> None:
+    def update(self, status: StatusReply, elapsed_s: float) -> None:
         """Display the deployment's ``status``. ``elapsed_s`` is the time since the current stage began."""
 
     def close(self) -> None: ...
@@ -42,12 +44,9 @@ class DemoLines:
     def tell(self, text: str) -> None:
         print_stderr(text)
 
-    def update(self, status: Answer, elapsed_s: float) -> None:
-        lines = {str(slot.get("slot")): slot_line(slot) for slot in status.get("slots", ())}
-        lines |= {
-            f"member {member.get('name')}": f"{member.get('name')} is {member.get('status')}"
-            for member in status.get("members", ())
-        }
+    def update(self, status: StatusReply, elapsed_s: float) -> None:
+        lines = {slot["slot"]: slot_line(slot) for slot in status["slots"]}
+        lines |= {f"member {member['name']}": f"{member['name']} is {member['status']}" for member in status["members"]}
         for key, line in lines.items():
             if self._shown.get(key) != line:
                 print_stderr(f"  {elapsed_s:5.2f} s  {line}")
@@ -68,32 +67,32 @@ class DemoTable:
     def tell(self, text: str) -> None:
         self._live.console.print(text)
 
-    def update(self, status: Answer, elapsed_s: float) -> None:
+    def update(self, status: StatusReply, elapsed_s: float) -> None:
         self._live.update(self._render(status, elapsed_s), refresh=True)
 
     def close(self) -> None:
         self._live.update("", refresh=True)
         self._live.stop()
 
-    def _render(self, status: Answer, elapsed_s: float) -> RenderableType:
+    def _render(self, status: StatusReply, elapsed_s: float) -> RenderableType:
         table = Table("NODE", "STATUS", "REPLICAS", box=box.SIMPLE_HEAD, show_edge=False, header_style="bold")
-        members = {str(member.get("name")): str(member.get("status")) for member in status.get("members", ())}
+        members = {member["name"]: member["status"] for member in status["members"]}
         for name in self._names:
             state = members.get(name, "not used")
             table.add_row(Text(name), Text(state, "" if state in _UP_STATES else "red"), _promises(status, name, state))
-        unassigned = [slot for slot in status.get("slots", ()) if not slot.get("node")]
+        unassigned = [slot for slot in status["slots"] if not slot["node"]]
         if unassigned:
             table.add_row(Text("unassigned", "red"), "", _slots(unassigned, "red"))
-        healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
-        wanted = sum(int(service.get("wanted", 0)) for service in status.get("services", ()))
+        healthy = sum(service["healthy"] for service in status["services"])
+        wanted = sum(service["wanted"] for service in status["services"])
         return Group(table, Text(f"{elapsed_s:5.1f} s   {healthy} of {wanted} healthy", "bold"))
 
 
-def _promises(status: Answer, name: str, state: str) -> Text:
-    replicas = [slot for slot in status.get("slots", ()) if slot.get("node_name") == name]
+def _promises(status: StatusReply, name: str, state: str) -> Text:
+    replicas = [slot for slot in status["slots"] if slot["node_name"] == name]
     return _slots(replicas, None if state in _UP_STATES else "red strike")
 
 
-def _slots(slots: Sequence[Mapping[str, Any]], style: str | None) -> Text:
-    labels = [Text(str(slot.get("slot")), style or _STATE_STYLES.get(str(slot.get("state")), "red")) for slot in slots]
+def _slots(slots: Sequence[SlotRow], style: str | None) -> Text:
+    labels = [Text(slot["slot"], style or _STATE_STYLES.get(slot["state"], "red")) for slot in slots]
     return Text("  ").join(labels)

@@ -9,19 +9,19 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.containers import failed_container_logs
 from gary.cli.deploy import rolling_update_status
 from gary.cli.deploy.progress_output import progress_page, service_summaries
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.networks.addresses_output import holder_lines
 from gary.cli.networks.network_output import network_warnings
-from gary.cli.output.cells import cell, reason_cell, rows_of
+from gary.cli.output.cells import reason_cell
 from gary.cli.replication.replication_output import restore_advice
 from gary.cli.status.problems_output import causes_with_fixes
-from gary.cli.status.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
+from gary.cli.status.replica_table import REASON_LENGTH_MAX, problem_lines, slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.model.problem_codes import ProblemCode
@@ -30,6 +30,8 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from rich.console import Console
+
+    from gary.protocol.replies.status import SlotRow, StatusReply
 
 # The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
 POLL_INTERVAL_S = 0.2
@@ -65,21 +67,21 @@ class DeployWatch:
     tells them apart if the agent provides one.
     """
 
-    def __init__(self, generation: object, timeout_s: float, now: float, stamp: object = None) -> None:
+    def __init__(self, generation: Any, timeout_s: float, now: float, stamp: str | None = None) -> None:
         self._stamp = stamp
-        self._generation = generation
+        self._generation: int = generation
         self._deadline = now + timeout_s
         self._snapshot: object = None
         self.unchanged_since = now
 
-    def judge(self, status: Answer | None, now: float) -> Progress:
+    def judge(self, status: StatusReply | None, now: float) -> Progress:
         """Return the deploy's progress, given the latest status.
 
         ``status`` is None if the request failed. If requests keep failing, the deploy counts as stuck.
         """
         if status is not None and _is_deployed(status) and self.is_awaited(status):
             return Progress.WHOLE
-        if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
+        if status is not None and not self.is_awaited(status) and self.is_later(status["generation"]):
             return Progress.REPLACED
         if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
             return Progress.JOB_FAILED
@@ -90,55 +92,55 @@ class DeployWatch:
             return Progress.LATE
         return Progress.STUCK if now - self.unchanged_since >= STALL_TIMEOUT_S else Progress.GOING_ON
 
-    def is_awaited(self, status: Answer) -> bool:
+    def is_awaited(self, status: StatusReply) -> bool:
         """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
-        if self._stamp and status.get("stamp"):
+        if self._stamp:
             return status["stamp"] == self._stamp or rolling_update_status.was_rolled_back(status, self._stamp)
-        return status.get("generation") == self._generation
+        return status["generation"] == self._generation
 
-    def is_later(self, generation: object) -> bool:
-        return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
+    def is_later(self, generation: int) -> bool:
+        return generation > self._generation
 
 
-def _is_deployed(status: Answer) -> bool:
+def _is_deployed(status: StatusReply) -> bool:
     """Whether the deployment is whole, apart from scheduled runs. A deploy does not wait for those."""
-    codes = {row.get("code") for row in rows_of(status, "problems")}
-    return status.get("state") == "whole" or (status.get("converged") is True and codes == {ProblemCode.RUN_OVERDUE})
+    codes = {row["code"] for row in status["problems"]}
+    return status["state"] == "whole" or (status["converged"] and codes == {ProblemCode.RUN_OVERDUE})
 
 
-def _jobs(status: Answer, progress: str) -> list[Answer]:
-    return [slot for slot in status.get("slots", ()) if slot.get("job") == progress]
+def _jobs(status: StatusReply, progress: str) -> list[SlotRow]:
+    return [slot for slot in status["slots"] if slot.get("job") == progress]
 
 
-def _snapshot(status: Answer) -> object:
-    keys = ("slot", "state", "node", "current", "reason")
-    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], transferred_bytes(status)
+def _snapshot(status: StatusReply) -> object:
+    slots = [(slot["slot"], slot["state"], slot["node"], slot["current"], slot["reason"]) for slot in status["slots"]]
+    return slots, transferred_bytes(status)
 
 
-def transferred_bytes(status: Answer) -> list[object]:
+def transferred_bytes(status: StatusReply) -> list[Any]:
     """Return the bytes stored so far of each image and large file. The result changes while transfers make progress."""
-    return [row.get("stored_bytes") for key in ("images", "large_files") for row in status.get(key, ())]
+    return [row["stored_bytes"] for row in (*status["images"], *status["large_files"])]
 
 
-def _is_settled(status: Answer) -> bool:
+def _is_settled(status: StatusReply) -> bool:
     """Whether the deploy cannot converge without an outside event, usually because nothing is in progress."""
-    if any(reason_code(slot) == ReasonCode.NOT_COPIED for slot in status.get("slots", ())):
+    if any(slot["reason_code"] == ReasonCode.NOT_COPIED for slot in status["slots"]):
         return True
     if rolling_update_status.are_in_progress(status):
         return False
-    if any(row.get("code") == ProblemCode.ADDRESS_NOT_HELD for row in rows_of(status, "problems")):
+    if any(row["code"] == ProblemCode.ADDRESS_NOT_HELD for row in status["problems"]):
         return False  # A claim command may still be running. It has its own time limit.
-    if status.get("state") == "converging" and any(
-        group.get("mode") and not group.get("is_replicated") for group in status.get("replication", ())
+    if status["state"] == "converging" and any(
+        group["mode"] and not group["is_replicated"] for group in status.get("replication", ())
     ):
         return False
-    slots = status.get("slots", ())
-    if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
+    slots = status["slots"]
+    if any(slot["reason_code"] == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
         return False
     states = [
-        "scheduled" if reason_code(slot) == ReasonCode.SCHEDULED else slot.get("job") or slot.get("state")
+        "scheduled" if slot["reason_code"] == ReasonCode.SCHEDULED else slot.get("job") or slot["state"]
         for slot in slots
-        if reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
+        if slot["reason_code"] != ReasonCode.WAITING_FOR_SLOT
     ]
     # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
     # run for a long time.
@@ -146,7 +148,7 @@ def _is_settled(status: Answer) -> bool:
 
 
 class ProgressView(Protocol):
-    def update(self, status: Answer) -> None: ...
+    def update(self, status: StatusReply) -> None: ...
 
     def close(self) -> None: ...
 
@@ -160,16 +162,16 @@ class ProgressLines:
         self._reasons: set[str] = set()
         self._holders: list[str] = []
 
-    def update(self, status: Answer) -> None:
+    def update(self, status: StatusReply) -> None:
         previous, self._current = self._current, set()
-        for slot in status.get("slots", ()):  # A slot has a row for each node that runs it.
-            state = slot.get("job") or slot.get("state")
-            row = slot.get("slot"), state, slot.get("node_name"), slot.get("current"), slot.get("reason")
+        for slot in status["slots"]:  # A slot has a row for each node that runs it.
+            state = slot.get("job") or slot["state"]
+            row = slot["slot"], state, slot["node_name"], slot["current"], slot["reason"]
             self._current.add(row)
-            is_being_placed = state == "unkept" and not slot.get("reason")  # Every new replica begins like that.
+            is_being_placed = state == "unkept" and not slot["reason"]  # Every new replica begins like that.
             if row not in (previous if state == "healthy" else self._shown) and not is_being_placed:
                 self._shown.add(row)
-                reason = reason_cell(slot.get("reason"))
+                reason = reason_cell(slot["reason"])
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
                 print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
@@ -190,7 +192,7 @@ class ProgressTable:
         self._live = Live(console=console, auto_refresh=False, transient=True)
         self._live.start()
 
-    def update(self, status: Answer) -> None:
+    def update(self, status: StatusReply) -> None:
         from rich.control import Control
         from rich.segment import ControlType
 
@@ -206,14 +208,14 @@ class ProgressTable:
 def wait_until_converged(
     client: Client,
     app: str,
-    generation: object,
+    generation: Any,
     timeout_s: float,
     *,
-    stamp: object = None,
+    stamp: str | None = None,
     rollback_plan: str = "",
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
-) -> Answer:
+) -> StatusReply:
     """Poll until ``app`` has converged at ``generation``, showing progress, and return the final status.
 
     Raises ``NotConverged`` with the causes, the running replicas and the ``rollback_plan`` hint. If the status becomes
@@ -253,14 +255,14 @@ def wait_until_converged(
     raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
 
 
-def _not_converged_error(status: Answer, lines: Sequence[str]) -> NotConverged:
+def _not_converged_error(status: StatusReply, lines: Sequence[str]) -> NotConverged:
     for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
-        if job.get("exit_code") in range(1, 256):
-            return JobFailed(lines, str(job.get("slot")), int(job["exit_code"]))
+        if 0 < (code := job.get("exit_code") or 0) < 256:
+            return JobFailed(lines, job["slot"], code)
     return NotConverged(*lines)
 
 
-def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
+def status_or_error(client: Client, app: str) -> StatusReply | AgentUnreachable | CommandError:
     """Return the deployment's status, or the error if it may be temporary. Other errors are raised."""
     try:
         return brief_status(client, app)
@@ -285,36 +287,30 @@ def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> Gar
     )
 
 
-def _superseded_message(app: str, generation: object, status: Answer, progress: Progress) -> list[str]:
+def _superseded_message(app: str, generation: int, status: StatusReply, progress: Progress) -> list[str]:
     outcome = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
     return [
         f"{app}: this deploy (generation {generation}) {outcome}.",
-        f"The current generation {status.get('generation')} is "
-        f"'{status.get('state')}'; to see where it came from, run: {shell_command('gary events {}', app)}",
+        f"The current generation {status['generation']} is "
+        f"'{status['state']}'; to see where it came from, run: {shell_command('gary events {}', app)}",
     ]
 
 
 def _not_converged_message(
-    app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
+    app: str, status: StatusReply, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
 ) -> list[str]:
     is_stuck = progress is Progress.STUCK
     why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
-        why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
+        why = f"job {_jobs(status, 'failed')[0]['slot']} failed"
     causes = (*causes_with_fixes(status), *rolling_update_status.lines(status), *problem_lines(status))
     details = [f"  {line}" for line in causes]
-    unreplicated = (group for group in status.get("replication", ()) if not group.get("is_replicated"))
-    details += [
-        f"  {cell(group.get('name'))}: {cell(why)}" for group in unreplicated for why in group.get("problems", ())
-    ]
+    unreplicated = (group for group in status.get("replication", ()) if not group["is_replicated"])
+    details += [f"  {group['name']}: {why}" for group in unreplicated for why in group["problems"]]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
-    outcome = "was deployed, but is degraded" if status.get("converged") else "did not converge"
+    outcome = "was deployed, but is degraded" if status["converged"] else "did not converge"
     lines = [f"{app} {outcome}: {why}.", *details, *evidence]
-    failing = [
-        slot.get("slot")
-        for slot in status.get("slots", ())
-        if slot.get("state") == "failing" and not slot.get("paused")
-    ]
+    failing = [slot["slot"] for slot in status["slots"] if slot["state"] == "failing" and not slot.get("paused")]
     if failing and not evidence:
         command = shell_command("gary logs {}/{}", app, failing[0])
         lines.append(f"To see the container's logs, if it started: {command}")

@@ -3,38 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import rows_of
 from gary.model.reasons import describe
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import StatusReply
 
-def lines(status: Answer) -> list[str]:
+
+def lines(status: StatusReply) -> list[str]:
     """Return a line for each service's rolling update, with its state and the reason."""
     return [
-        f"{update.get('service')} {update.get('state')}"
-        + (f": {describe(str(update['reason']))}" if update.get("reason") else "")
-        for update in rows_of(status, "updates")
+        f"{update['service']} {update['state']}" + (f": {describe(update['reason'])}" if update["reason"] else "")
+        for update in status["updates"]
     ]
 
 
-def are_in_progress(status: Answer) -> bool:
+def are_in_progress(status: StatusReply) -> bool:
     """Whether a rolling update is in progress, including while it waits for a delay or monitors a new container."""
-    return any(update.get("under_way") for update in rows_of(status, "updates"))
+    return any(update["under_way"] for update in status["updates"])
 
 
-def was_rolled_back(status: Answer, stamp: object) -> bool:
+def was_rolled_back(status: StatusReply, stamp: str | None) -> bool:
     """Whether the deploy identified by ``stamp`` failed and was rolled back."""
-    return bool(stamp) and status.get("rolled_back_from") == stamp
+    return bool(stamp) and status["rolled_back_from"] == stamp
 
 
-def rollback_message(app: str, status: Answer, evidence: Sequence[str] = ()) -> list[str]:
+def rollback_message(app: str, status: StatusReply, evidence: Sequence[str] = ()) -> list[str]:
     """Return the error's lines for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
     details = (f"  {line}" for line in lines(status))
     command = shell_command("gary status {}", app)
     fix = (
-        f"The deployment's state is now '{status.get('state')}'; see '{command}'. The next deploy retries "
+        f"The deployment's state is now '{status['state']}'; see '{command}'. The next deploy retries "
         "the update, even with the same file."
     )
     return [f"{app}: the update failed.", *details, *evidence, fix]

@@ -1,18 +1,20 @@
 """``gary endpoints``: list an application's published ports and DNS names, or its replicas for Prometheus."""
 
 from enum import StrEnum
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.cli.application_names import query_application
-from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, OptionalApp, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import EndpointsReply
 
 
 class Format(StrEnum):
@@ -59,7 +61,7 @@ def endpoints(
         show(endpoints_table(answer))
 
 
-def _print_targets(answer: Answer, ports: list[int], network: str) -> None:
+def _print_targets(answer: "EndpointsReply", ports: list[int], network: str) -> None:
     from gary.cli.networks.prometheus_targets import target_groups
 
     if silent := answer["unreported"]:  # A shorter list would make Prometheus forget these replicas without an alert.

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import ReplicaRow
 
 _ANY_ADDRESS = ("", "0.0.0.0", "::")
 _LOOPBACK = ("127.", "::1")
 
 
-def target_groups(app: str, replicas: Sequence[Answer], ports: Sequence[int], network: str) -> list[dict[str, Any]]:
+def target_groups(
+    app: str, replicas: Sequence[ReplicaRow], ports: Sequence[int], network: str
+) -> list[dict[str, object]]:
     """Return a group for each replica and TCP port: ``ports``, or else those that the replica declares.
 
     With ``network``, only addresses in that private network are used.
@@ -33,12 +36,12 @@ def target_groups(app: str, replicas: Sequence[Answer], ports: Sequence[int], ne
     ]
 
 
-def _declared(replica: Answer) -> list[int]:
+def _declared(replica: ReplicaRow) -> list[int]:
     exposed = (int(port.removesuffix("/tcp")) for port in replica["exposed"] if port.endswith("/tcp"))
     return sorted({*exposed, *(port["container_port"] for port in replica["ports"] if port["protocol"] == "tcp")})
 
 
-def _addresses(replica: Answer, port: int, network: str) -> Iterator[str]:
+def _addresses(replica: ReplicaRow, port: int, network: str) -> Iterator[str]:
     """Yield the addresses of one container port, beginning with the one that the most clients can reach."""
     for published in () if network else replica["ports"]:
         host = replica["address"] if published["host_ip"] in _ANY_ADDRESS else published["host_ip"]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
-from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.status.what_if_facts import (
     HEADINGS,
@@ -21,12 +21,17 @@ from gary.model.errors import CommandError
 from gary.model.identity import service_of
 from gary.protocol import operations as ops
 
+if TYPE_CHECKING:
+    from gary.cli.status.loss_types import NamedLoss, ReplicaLoss
+    from gary.protocol.replies.deploy import DeployReply, HostLossRow
+    from gary.protocol.replies.status import PsReply
+
 CAPACITY_NOT_CHECKED = "not checked: the capacity that other applications need; see 'gary what-if'"
 PREDICTED_NODES_MAX = 100
 """The time for all losses grows with the square of the nodes. In a larger cluster, it would delay ``gary ps``."""
 
 
-def _own_losses(call: Call, app: str) -> list[Answer]:
+def _own_losses(call: Call, app: str) -> list[NamedLoss]:
     """Return the losses of one application's hosts, and of each zone unless that is one host or all of them."""
     own = call(ops.PLACEMENT, app=app)
     facts = ClusterFacts(call(ops.NODES)["nodes"], [own], ())
@@ -56,10 +61,10 @@ def loss_lines(call: Call, app: str) -> list[str]:
     return [*(lines or ["its replicas move to other nodes"]), CAPACITY_NOT_CHECKED]
 
 
-def worst_outcomes(call: Call, listing: Answer) -> dict[str, str]:
+def worst_outcomes(call: Call, listing: PsReply) -> dict[str, str]:
     """Return the worst effect of one node's loss on each application in the answer to ``ps``, as far as it is known."""
     try:
-        if not 0 < len(live_nodes(call(ops.NODES).get("nodes", ()))) <= PREDICTED_NODES_MAX:
+        if not 0 < len(live_nodes(call(ops.NODES)["nodes"])) <= PREDICTED_NODES_MAX:
             return {}
         facts = cluster_facts(call, listing)
     except CommandError:
@@ -75,7 +80,7 @@ def _phrase(worst: Prediction) -> str:
     return "moves" if worst.outcome is Outcome.MOVES else f"{service_of(worst.slot)} {HEADINGS[worst.outcome]}"
 
 
-def with_present_outcomes(call: Call, answer: Answer) -> Answer:
+def with_present_outcomes(call: Call, answer: Any) -> DeployReply:
     """Check a finished deploy's ``host_loss`` against the copies and voters. A row gets ``now`` if it is worse off."""
     planned = {row["service"] for row in answer.get("host_loss", ()) if row["outcome"] == "fails_over"}
     try:
@@ -85,19 +90,18 @@ def with_present_outcomes(call: Call, answer: Answer) -> Answer:
     else:
         rows = (row for loss in losses if loss["kind"] == "node" for row in loss["replicas"])
         worse = {service_of(row["slot"]): _shortfall(row) for row in rows if row["outcome"] != Outcome.FAILS_OVER}
-    checked = (
+    checked: list[HostLossRow] = [
         {"service": row["service"], "outcome": row["outcome"], "now": worse.get(row["service"])}
         if row["service"] in planned
         else row
         for row in answer.get("host_loss", ())
-    )
-    return {**answer, "host_loss": [*checked]}
+    ]
+    plan: DeployReply = answer
+    return {**plan, "host_loss": checked}
 
 
-def _shortfall(row: Answer) -> str:
-    return (
-        str(row["reason"]) if row["to"] else f"cannot fail over yet: {row['reason']}; 'gary status' shows when it can"
-    )
+def _shortfall(row: ReplicaLoss) -> str:
+    return row["reason"] if row["to"] else f"cannot fail over yet: {row['reason']}; 'gary status' shows when it can"
 
 
 def removal_warnings(call: Call, node: str | None) -> Sequence[str]:
@@ -107,7 +111,11 @@ def removal_warnings(call: Call, node: str | None) -> Sequence[str]:
     except CommandError as error:
         return [f"cannot check which applications lose protection: {error.message}"]
     try:
-        gone = facts.lost_nodes([node], ()) if node else {each["node"] for each in facts.nodes if each.get("self")}
+        gone = (
+            facts.lost_nodes([node], ())
+            if node
+            else {each["node"] for each in facts.nodes if "address" in each and each["self"]}
+        )
     except CommandError:
         return []  # The command itself refuses a node that is unknown or down.
     unchecked = (f"in the check for lost protection, {line}" for line in facts.left_out)

@@ -39,7 +39,6 @@ def ps(
     if as_json:
         print_json(answer)
         return
-    from gary.cli.output.cells import rows_of
     from gary.cli.status.problems_output import degraded_lines, lost_lines, other_lines, silent_ids
     from gary.cli.status.protection import worst_outcomes
     from gary.cli.status.ps_output import overview_table, ps_table
@@ -47,9 +46,7 @@ def ps(
     with progress_message("checking what the loss of a node would do"):
         table = ps_table(answer) if verbose else overview_table(answer, worst_outcomes(client(context).call, answer))
     show(table)
-    print_stdout(
-        *degraded_lines(answer), *(line for row in rows_of(answer, "deployments") for line in other_lines(row))
-    )
+    print_stdout(*degraded_lines(answer), *(line for row in answer["deployments"] for line in other_lines(row)))
     print_stdout(*lost_lines(answer))
     if unanswered := silent_ids(answer):
         print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")

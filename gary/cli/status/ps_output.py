@@ -2,33 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 from rich.text import Text
 
+from gary.cli.application_names import is_application
 from gary.cli.backups.backup_output import age
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, rows_of
 from gary.cli.output.styles import styled_state
 from gary.cli.output.tables import TextTable
+from gary.cli.status.replica_table import healthy_ratio
 from gary.core.commands.node_names import listed
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import PsReply, SummaryReply
 
 _ALWAYS = ("NAME", "STATE", "HEALTHY")
 
 
-def overview_table(answer: Answer, outcomes: Mapping[str, str]) -> RenderableType:
+def overview_table(answer: PsReply, outcomes: Mapping[str, str]) -> RenderableType:
     """Return the default table, without its empty columns. ``outcomes``: see ``worst_outcomes``."""
     rows: list[dict[str, str | Text]] = [
         {
             **_first_cells(row),
             "ADDRESS": listed(client_addresses(row), 1),
-            "NODE LOSS": outcomes.get(cell(row.get("name")), ""),
+            "NODE LOSS": outcomes.get(row["name"], ""),
             "BACKUP": backup_age(row),
             "DRILL": _drill(row),
-            "NODES": listed(list(as_strings(row.get("nodes"))), 3),
+            "NODES": listed(row["nodes"], 3),
         }
-        for row in _applications(answer)
+        for row in filter(is_application, answer["deployments"])
     ]
     headings = [key for key in rows[0] if any(row[key] for row in rows)] if rows else list(_ALWAYS)
     spare = [key for key in ("NODES", "DRILL", "BACKUP", "NODE LOSS") if key in headings]
@@ -38,48 +42,41 @@ def overview_table(answer: Answer, outcomes: Mapping[str, str]) -> RenderableTyp
     return table
 
 
-def ps_table(answer: Answer) -> RenderableType:
+def ps_table(answer: PsReply) -> RenderableType:
     """Return the table of ``--verbose``."""
     table = TextTable(*_ALWAYS, "SERVICES", "MEMBERS", prose=("SERVICES", "MEMBERS"), spare=("MEMBERS", "SERVICES"))
-    for row in _applications(answer):
-        services, stopped = row.get("services"), row.get("stopped")
-        note = f" ({cell(stopped)} stopped)" if stopped and not _is_stopped(row) else ""
-        table.add(
-            *_first_cells(row).values(),
-            ", ".join(as_strings(services)) if isinstance(services, list) else cell(services) + note,
-            ", ".join(as_strings(row.get("members"))),
-        )
+    for row in filter(is_application, answer["deployments"]):
+        note = f" ({row['stopped']} stopped)" if row["stopped"] and not _is_stopped(row) else ""
+        table.add(*_first_cells(row).values(), f"{row['services']}{note}", ", ".join(row["members"]))
     return table
 
 
-def client_addresses(row: Answer) -> list[str]:
+def client_addresses(row: SummaryReply) -> list[str]:
     """Return the URLs of an application, or else its floating addresses or fixed ports."""
-    ports = list(as_strings(row.get("ports")))
     return (
-        [f"https://{cell(each.get('domain'))}" for each in rows_of(row, "domains")]
-        or list(as_strings(row.get("floating_addresses")))
-        or [f"port {port}" for port in ports]
+        [f"https://{each['domain']}" for each in row["domains"]]
+        or row["floating_addresses"]
+        or [f"port {port}" for port in row["ports"]]
     )
 
 
-def backup_age(row: Answer) -> str:
-    backup = as_mapping(row.get("backup"))
-    return age(as_mapping(backup.get("last")).get("age_s")) or ("none" if backup else "")
+def backup_age(row: SummaryReply) -> str:
+    if "backup" not in row:
+        return ""
+    return age(last["age_s"]) if (last := row["backup"]["last"]) else "none"
 
 
-def _drill(row: Answer) -> str:
-    last = min(rows_of(row, "drills"), key=lambda drill: drill.get("age_s", 0), default={})
-    return f"{'passed' if last.get('passed') else 'FAILED'} {age(last.get('age_s'))}" if last else ""
+def _drill(row: SummaryReply) -> str:
+    last = min(row.get("drills", ()), key=lambda drill: drill["age_s"], default=None)
+    return f"{'passed' if last['passed'] else 'FAILED'} {age(last['age_s'])}" if last else ""
 
 
-def _applications(answer: Answer) -> Iterator[Answer]:
-    return (row for row in rows_of(answer, "deployments") if not row.get("network") and not row.get("secret"))
+def _is_stopped(row: SummaryReply) -> bool:
+    return bool(row["stopped"]) and row["stopped"] == row["services"] and row["state"] == "whole"
 
 
-def _is_stopped(row: Answer) -> bool:
-    return bool(row.get("stopped")) and row["stopped"] == row.get("services") and row.get("state") == "whole"
-
-
-def _first_cells(row: Answer) -> dict[str, str | Text]:
-    state = styled_state("stopped" if _is_stopped(row) else row.get("state"))
-    return dict(zip(_ALWAYS, (cell(row.get("name")), state, healthy_ratio(row.get("healthy"), row)), strict=True))
+def _first_cells(row: SummaryReply) -> dict[str, str | Text]:
+    state = styled_state("stopped" if _is_stopped(row) else row["state"])
+    return dict(
+        zip(_ALWAYS, (row["name"], state, healthy_ratio(row["healthy"], row["wanted"], row["exited"])), strict=True)
+    )

@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.application_names import application, hint_if_service_name, is_application
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.application_names import application, hint_if_service_name
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.deploy.deploy_steps import published_lines, warn_about_networks
 from gary.cli.options import AsJson, OptionalApp, Verbose, client
 from gary.cli.subcommands import subcommand
@@ -16,16 +16,18 @@ from gary.text.shell_commands import shell_command
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
+    from gary.protocol.replies.status import StatusReply
 
-def _page(agent: Client, answer: Answer, *, is_verbose: bool) -> "RenderableType":
+
+def _page(agent: Client, answer: "StatusReply", *, is_verbose: bool) -> "RenderableType":
     from gary.cli.deploy.progress_output import url_lines
     from gary.cli.status.protection import loss_lines
     from gary.cli.status.status_output import status_page
     from gary.cli.status.status_summary import summary_page
 
-    if not is_application(answer):
+    if "network" in answer:
         return status_page(answer)
-    name = str(answer.get("name"))
+    name = answer["name"]
     losses = loss_lines(agent.call, name)
     if is_verbose:
         return status_page(answer, losses)
@@ -71,7 +73,7 @@ def status(
     agent = client(context)
     name = application(agent, app)
 
-    def fetch_status() -> Answer:
+    def fetch_status() -> "StatusReply":
         with hint_if_service_name(agent, name, lambda found: shell_command("gary status {}", found)):
             return agent.call(ops.STATUS, app=name) if as_json else brief_status(agent, name)
 

@@ -28,11 +28,11 @@ def what_if(
     with progress_message("asking the applications' nodes"):
         facts = cluster_facts(client(context).call)
     lost = facts.lost_nodes(nodes or (), zones or ())
-    answer = facts.loss(lost) | facts.protection_without(lost) if lost else {"losses": facts.each_loss()}
+    loss, losses = (facts.detailed_loss(lost), []) if lost else (None, facts.each_loss())
     if as_json:
-        print_json({**answer, "left_out": facts.left_out})
+        print_json({**(loss or {"losses": losses}), "left_out": facts.left_out})
         return
-    show(loss_page(answer) if lost else losses_table(answer["losses"]))
+    show(loss_page(loss) if loss else losses_table(losses))
     print_warnings(facts.left_out)
     if facts.left_out:
         print_warnings(["not checked: whether what is left out needs the same free capacity"])

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from gary.cli.application_names import is_application
-from gary.cli.connection.client import SUMMARIES_AT_ONCE, Answer
+from gary.cli.connection.client import SUMMARIES_AT_ONCE
 from gary.cli.deploy.plan_output import address_change
 from gary.cli.status.problems_output import lost_lines, silent_ids
 from gary.core.client.what_if.addresses import AddressOutcome, AddressPrediction, predict_addresses
@@ -22,13 +22,26 @@ from gary.model.promotion_hints import promotion_hint
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
-Call = Callable[..., Answer]
-"""Runs an API operation, like ``Client.call``."""
+if TYPE_CHECKING:
+    from gary.cli.status.loss_types import (
+        AddressLoss,
+        DetailedLoss,
+        Loss,
+        NamedLoss,
+        Protection,
+        RemedyRow,
+        ReplicaLoss,
+    )
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow
+    from gary.protocol.replies.placement import PlacementReply
+    from gary.protocol.replies.status import PsReply
+
+R = TypeVar("R")
 
 _ONLY_DISK_COUNTS: Final = (
     "Only writes to disk count: what a program has only in memory is lost too, however old it is."
 )
-HEADINGS: Final = {
+HEADINGS: Final[dict[str, str]] = {
     Outcome.STAYS_DOWN: "stays down",
     Outcome.DOES_NOT_FIT: "does not fit",
     Outcome.FAILS_OVER: "fails over",
@@ -37,12 +50,18 @@ HEADINGS: Final = {
 }
 
 
+class Call(Protocol):
+    """Runs an API operation, like ``Client.call``."""
+
+    def __call__(self, operation: ops.Operation[R], **arguments: object) -> R: ...
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
     """``left_out``: a sentence for each reason why applications are missing from the predictions."""
 
-    nodes: Sequence[Answer]
-    applications: Sequence[Answer]
+    nodes: Sequence[NodeRow | ExpelledNode]
+    applications: Sequence[PlacementReply]
     left_out: Sequence[str]
 
     @property
@@ -63,7 +82,7 @@ class ClusterFacts:
             *(node for zone in zone_names for node in known[zone]),
         }
 
-    def loss(self, lost: Collection[NodeId]) -> dict[str, Any]:
+    def loss(self, lost: Collection[NodeId]) -> Loss:
         """Describe the loss of the given nodes, with a row for each affected replica and address."""
         names, predictions = self.names, predict(self.nodes, self.applications, lost)
         counts = Counter(each.outcome for each in predictions)
@@ -77,26 +96,32 @@ class ClusterFacts:
             "addresses": [_address_row(each, names) for each in addresses],
         }
 
-    def protection_without(self, gone: Collection[NodeId]) -> dict[str, Any]:
+    def protection_without(self, gone: Collection[NodeId]) -> Protection:
         """Describe the services that would no longer survive a further loss."""
         risks = lowered_protection(self.nodes, self.applications, gone)
         return {
             "nodes": sorted(name for node, name in self.names.items() if node in gone),
-            "lowered_protection": [{**risk._asdict(), "reason": reason} for risk, reason in risks.items()],
+            "lowered_protection": [
+                {"application": risk.application, "service": risk.service, "kind": risk.kind, "reason": reason}
+                for risk, reason in risks.items()
+            ],
         }
 
-    def each_loss(self) -> list[dict[str, Any]]:
+    def detailed_loss(self, lost: Collection[NodeId]) -> DetailedLoss:
+        return {**self.loss(lost), **self.protection_without(lost)}
+
+    def each_loss(self) -> list[NamedLoss]:
         """Describe the loss of each zone and of each host, the worst first."""
         cases = [("zone", zone, nodes) for zone, nodes in zones(self.nodes).items()]
         cases += [("node", name, [node]) for node, name in self.names.items()]
-        losses = [{"kind": kind, "name": name, **self.loss(nodes)} for kind, name, nodes in cases]
+        losses: list[NamedLoss] = [{"kind": kind, "name": name, **self.loss(nodes)} for kind, name, nodes in cases]
         return sorted(losses, key=lambda loss: [-loss["counts"][outcome] for outcome in HEADINGS])
 
 
-def cluster_facts(call: Call, listing: Answer | None = None) -> ClusterFacts:
+def cluster_facts(call: Call, listing: PsReply | None = None) -> ClusterFacts:
     """``listing``: the answer to ``ps``, if the caller has it."""
 
-    def facts_of(name: str) -> Answer | str:
+    def facts_of(name: str) -> PlacementReply | str:
         try:
             return call(ops.PLACEMENT, app=name)
         except CommandError as error:
@@ -110,13 +135,13 @@ def cluster_facts(call: Call, listing: Answer | None = None) -> ClusterFacts:
     return ClusterFacts(call(ops.NODES)["nodes"], [each for each in found if not isinstance(each, str)], left_out)
 
 
-def unlisted_lines(listing: Answer) -> list[str]:
+def unlisted_lines(listing: PsReply) -> list[str]:
     """Return a sentence for each kind of deployment that the answer to ``ps`` omits, except lost ones."""
     causes = {"your key has no access": listing.get("withheld"), "no response from the nodes": silent_ids(listing)}
     return [f"{counted(len(ids), 'deployment')} left out: {cause}" for cause, ids in causes.items() if ids]
 
 
-def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
+def _row(prediction: Prediction, names: dict[NodeId, str]) -> ReplicaLoss:
     return {
         "application": prediction.application,
         "slot": prediction.slot,
@@ -130,7 +155,7 @@ def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
     }
 
 
-def _address_row(prediction: AddressPrediction, names: dict[NodeId, str]) -> dict[str, Any]:
+def _address_row(prediction: AddressPrediction, names: dict[NodeId, str]) -> AddressLoss:
     return {
         "application": prediction.application,
         "address": prediction.address or None,
@@ -141,7 +166,7 @@ def _address_row(prediction: AddressPrediction, names: dict[NodeId, str]) -> dic
     }
 
 
-def _remedy(prediction: Prediction) -> dict[str, str] | None:
+def _remedy(prediction: Prediction) -> RemedyRow | None:
     app, slot = prediction.application, prediction.slot
     match prediction.remedy:
         case Remedy.PROMOTE | Remedy.PROMOTE_FORCED | Remedy.PROMOTE_PARTIAL:
@@ -157,7 +182,7 @@ def _remedy(prediction: Prediction) -> dict[str, str] | None:
     return None
 
 
-def detail(row: Answer) -> str:
+def detail(row: ReplicaLoss) -> str:
     """Describe a replica's row in words, without its outcome and remedy."""
     parts = [f"probably to {row['to']}" if row["to"] else "", row["reason"]]
     if (age_s := row["lost_writes_s"]) is not None:
@@ -167,10 +192,10 @@ def detail(row: Answer) -> str:
     return "; ".join(filter(None, parts))
 
 
-def protection_lines(loss: Answer) -> list[str]:
+def protection_lines(loss: Protection) -> list[str]:
     """Return a line for each reason why services have less protection after ``loss``."""
     services: dict[tuple[str, str], list[str]] = {}
-    for row in loss.get("lowered_protection", ()):
+    for row in loss["lowered_protection"]:
         services.setdefault((row["kind"], row["reason"]), []).append(f"{row['application']}/{row['service']}")
     return [
         f"without {listed(loss['nodes'])}, the loss of a {kind} can stop {listed(names)}: {reason}"
@@ -178,19 +203,19 @@ def protection_lines(loss: Answer) -> list[str]:
     ]
 
 
-def capacity_notes(losses: Sequence[Answer]) -> list[str]:
+def capacity_notes(losses: Sequence[NamedLoss]) -> list[str]:
     """Return the note that must accompany the counts of ``losses``, if they depend on which replica comes first."""
     names = [loss_name(loss) for loss in losses if any(row["is_contested"] for row in loss["replicas"])]
     return [f"Replicas compete for the last places, so fewer may fit, for: {listed(names)}."] if names else []
 
 
-def memory_notes(losses: Sequence[Answer]) -> list[str]:
+def memory_notes(losses: Sequence[Loss]) -> list[str]:
     """Return the note that must accompany the age of a copy, if ``losses`` state one."""
     has_age = any(row["lost_writes_s"] is not None for loss in losses for row in loss["replicas"])
     return [_ONLY_DISK_COUNTS] if has_age else []
 
 
-def address_line(row: Answer) -> str:
+def address_line(row: AddressLoss) -> str:
     """Describe what one loss does to an address."""
     app = row["application"]
     if row["outcome"] == AddressOutcome.CHANGES:
@@ -200,7 +225,7 @@ def address_line(row: Answer) -> str:
     return f"{app}: {row['address']} moves, probably to {row['to']}"
 
 
-def address_risks(losses: Sequence[Answer]) -> list[str]:
+def address_risks(losses: Sequence[NamedLoss]) -> list[str]:
     """Return a line for each floating address that some loss ends, and for each application that needs one."""
     fatal: dict[str, list[str]] = {}
     changing: dict[str, set[str]] = {}
@@ -216,5 +241,5 @@ def address_risks(losses: Sequence[Answer]) -> list[str]:
     ]
 
 
-def loss_name(loss: Answer) -> str:
-    return f"zone {loss['name']}" if loss["kind"] == "zone" else str(loss["name"])
+def loss_name(loss: NamedLoss) -> str:
+    return f"zone {loss['name']}" if loss["kind"] == "zone" else loss["name"]

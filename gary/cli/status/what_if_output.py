@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.connection.client import Answer
 from gary.cli.output.styles import BAD, DIM, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
 from gary.cli.status.what_if_facts import (
@@ -22,10 +22,13 @@ from gary.cli.status.what_if_facts import (
 )
 from gary.core.commands.node_names import listed
 
+if TYPE_CHECKING:
+    from gary.cli.status.loss_types import DetailedLoss, NamedLoss
+
 _STYLES = dict(zip(HEADINGS, (BAD, BAD, PENDING, GOOD, DIM), strict=True))
 
 
-def losses_table(losses: Sequence[Answer]) -> RenderableType:
+def losses_table(losses: Sequence[NamedLoss]) -> RenderableType:
     table = TextTable("LOST", *map(str.upper, HEADINGS.values()), "WRITES LOST", spare=("ENDS",))
     for loss in losses:
         counts = (Text(str(count), _STYLES[each]) if (count := loss["counts"][each]) else "-" for each in HEADINGS)
@@ -35,7 +38,7 @@ def losses_table(losses: Sequence[Answer]) -> RenderableType:
     return Group(table, *notes, *_section("Addresses, if a host is lost:", address_risks(losses)))
 
 
-def loss_page(loss: Answer) -> RenderableType:
+def loss_page(loss: DetailedLoss) -> RenderableType:
     addresses = _section("Addresses:", [*map(address_line, loss["addresses"])])
     later = _section("Afterwards:", protection_lines(loss))
     if not loss["replicas"]:

@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, TypeVar
 
+from gary.core.client.local_agent import reply_in
 from gary.core.client.signing import Signer
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 
-SummaryOrError = dict[str, Any] | CommandError
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.diagnostics import DoctorReply
+    from gary.protocol.replies.nodes import DrainItem, DrainReply
+    from gary.protocol.replies.routing import Location
+    from gary.protocol.replies.status import PsReply, SummaryReply
+
+R = TypeVar("R")
 MapSummaries = Callable[
-    [Callable[[Mapping[str, Any]], SummaryOrError], Sequence[Mapping[str, Any]]], Iterable[SummaryOrError]
+    [Callable[["Location"], "SummaryReply | CommandError"], Sequence["Location"]],
+    Iterable["SummaryReply | CommandError"],
 ]
 """``map``, or an equivalent that uses several threads."""
 
@@ -21,49 +30,54 @@ class Listings:
         self._signer = signer
         self._map_summaries = map_summaries
 
-    def deployments(self, answer: Mapping[str, Any]) -> dict[str, Any]:
-        """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes.
+    def deployments(self, answer: PsReply) -> PsReply:
+        """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes."""
+        found, unanswered, withheld = self._summaries(answer.get("elsewhere", ()))
+        listing: PsReply = {
+            "deployments": _by_name([*answer["deployments"], *found]),
+            "unanswered": sorted([*answer["unanswered"], *unanswered]),
+            "withheld": sorted(withheld),
+        }
+        return {**listing, "lost": lost} if (lost := answer.get("lost")) else listing
 
-        ``withheld`` in the result lists the ids of deployments that this operator has no access to.
-        """
-        elsewhere = [place for place in answer.get("elsewhere", ()) if isinstance(place, Mapping)]
-        found = [dict(summary) for summary in answer.get("deployments", ())]
-        unanswered = [str(id) for id in answer.get("unanswered", ())]
-        withheld: list[str] = []
-        for place, summary in zip(elsewhere, self._map_summaries(self._summary, elsewhere), strict=True):
+    def doctor(self, answer: DoctorReply) -> DoctorReply:
+        found, _, _ = self._summaries(answer["elsewhere"])
+        return {**answer, "other_deployments": _by_name(found)}
+
+    def drain(self, item: DrainReply | DrainItem | Gap) -> DrainReply | DrainItem | Gap:
+        """Complete the result of a drain with the stateful slots that the local agent may not see."""
+        if "drained" not in item or not item.get("withheld"):
+            return item
+        staying = [*item.get("staying", ())]
+        withheld: list[Location | str] = []
+        for place in (each for each in item["withheld"] if not isinstance(each, str)):
+            try:
+                staying += self._call(place, ops.STAYING)["staying"]
+            except CommandError:
+                withheld.append(place["deployment"])
+        return {**item, "staying": staying, "withheld": withheld}
+
+    def _summaries(self, places: Sequence[Location]) -> tuple[list[SummaryReply], list[str], list[str]]:
+        """Return the summaries, the IDs of the deployments that did not answer, and those of the ones that refused."""
+        found, unanswered, withheld = [], [], []
+        for place, summary in zip(places, self._map_summaries(self._summary, places), strict=True):
             if not isinstance(summary, CommandError):
                 found.append(summary)
             elif summary.code is ErrorCode.REFUSED:
-                withheld.append(str(place.get("deployment")))
+                withheld.append(place["deployment"])
             elif summary.code is not ErrorCode.NOT_FOUND:
-                unanswered.append(str(place.get("deployment")))
-        ordered = sorted(found, key=lambda summary: str(summary.get("name")))
-        lost = {"lost": answer["lost"]} if answer.get("lost") else {}
-        return {"deployments": ordered, "unanswered": sorted(unanswered), "withheld": sorted(withheld), **lost}
+                unanswered.append(place["deployment"])
+        return found, unanswered, withheld
 
-    def doctor(self, answer: Mapping[str, Any]) -> Mapping[str, Any]:
-        return {**answer, "other_deployments": self.deployments(answer)["deployments"]}
-
-    def drain(self, item: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Complete the result of a drain with the stateful slots that the local agent may not see.
-
-        ``withheld`` in the result lists the ids of the deployments for which this operator cannot get them either.
-        """
-        if not item.get("withheld"):
-            return item
-        staying, withheld = list(item.get("staying", ())), []
-        for place in item["withheld"]:
-            id = str(place.get("deployment"))
-            try:
-                *_, answer = self._signer.send_to_any(place, ops.STAYING, id, "", {})
-                staying += answer.get("staying", ())
-            except CommandError:
-                withheld.append(id)
-        return {**item, "staying": staying, "withheld": withheld}
-
-    def _summary(self, place: Mapping[str, Any]) -> SummaryOrError:
+    def _summary(self, place: Location) -> SummaryReply | CommandError:
         try:
-            *_, last = self._signer.send_to_any(place, ops.SUMMARY, str(place.get("deployment")), "", {})
+            return self._call(place, ops.SUMMARY)
         except CommandError as error:
             return error
-        return dict(last)
+
+    def _call(self, place: Location, operation: ops.Operation[R]) -> R:
+        return reply_in(operation, self._signer.send_to_any(place, operation, place["deployment"], "", {}))
+
+
+def _by_name(summaries: Iterable[SummaryReply]) -> list[SummaryReply]:
+    return sorted(summaries, key=lambda summary: summary["name"])

@@ -361,15 +361,18 @@ class StatusOfGroups(TypedDict, total=False):
     replication: list[GroupRow]
 
 
-class StatusReply(DocumentStatus, Verdict, StatusOfBackups, StatusOfDrills, StatusOfGroups):
-    """``without_network``: the names of the hosts whose containers lack their private networks."""
+class WithoutNetwork(TypedDict):
+    """The names of the hosts whose containers lack their private networks. The reply to a deploy has them too."""
 
+    without_network: list[str]
+
+
+class StatusReply(DocumentStatus, Verdict, StatusOfBackups, StatusOfDrills, StatusOfGroups, WithoutNetwork):
     images: list[ContentRow]
     moves: list[MoveRow]
     schedules: list[ScheduleRow]
     large_files: list[ContentRow]
     networks: list[NetworkRow]
-    without_network: list[str]
     one_offs: list[OneOffRow]
     grants: list[GrantRow]
     violations: list[ViolationRow]
@@ -427,4 +430,12 @@ class ReplicaRow(ReportedReplica):
     address: str
 
 
-EndpointsReply = Fields
+class EndpointsReply(TypedDict):
+    """``unreported``: the names of the nodes whose ``replicas`` are missing."""
+
+    endpoints: list[EndpointRow]
+    addresses: list[AddressRow]
+    names: list[NameRow]
+    name: str
+    replicas: list[ReplicaRow]
+    unreported: list[str]

@@ -107,6 +107,8 @@ DEPLOYED = {
     "durable_on": ["node-a", "node-b"],
     "without_network": [],
 }
+REMOVED = {"removed": "shop", "has_replicated_data": False, "data_hosts": [], "kept_data": []}
+RELEASED = {"released": "web/1", "to": None, "left": []}
 WHOLE = a_status("whole", a_slot("web/1", "healthy"), a_slot("web/2", "healthy", "b"))
 
 

@@ -47,7 +47,19 @@ from gary.config import decode
 from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import EMPTY_CLUSTER, AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import a_node, an_event
-from tests.gary.cli.support import COMPOSE, DEPLOYED, SHOP, WHOLE, a_slot, a_status, gary
+from tests.gary.cli.support import (
+    COMPOSE,
+    DEPLOYED,
+    RELEASED,
+    REMOVED,
+    SHOP,
+    WHOLE,
+    a_slot,
+    a_status,
+    a_summary,
+    gary,
+    some_endpoints,
+)
 from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[3]
@@ -55,14 +67,7 @@ ANSWERS: dict[str, dict[str, object]] = {
     "nodes": {
         "nodes": [a_node("node-a", self=True, labels={"zone": "z1"}, cpus_reserved=0.5, memory_reserved_bytes=96 << 20)]
     },
-    "ps": {
-        "deployments": [
-            {"name": "shop", "id": "0", "generation": 1, "services": ["web"], "wanted": 2, "healthy": 1}
-            | {"state": "degraded", "members": ["node-a"]},
-        ],
-        "unanswered": ["1"],
-        "withheld": [],
-    },
+    "ps": {"deployments": [a_summary("shop", "degraded", healthy=1)], "unanswered": ["1"], "withheld": []},
     "status": a_status(
         "degraded",
         a_slot(
@@ -79,15 +84,13 @@ ANSWERS: dict[str, dict[str, object]] = {
             | {"claim": "7", "reason": "", "assessments": {"node-b": "kept", "node-c": "unknown"}},
         ]
     },
-    "endpoints": {
-        "endpoints": [
-            {"service": "web", "slot": "web/1", "node": "a" * 32, "node_name": "node-a", "address": "10.0.0.1"}
-            | {"port": 8080, "container_port": 80, "protocol": "tcp"},
-        ]
-    },
-    "release": {"released": "web/1", "to": None, "left": []},
+    "endpoints": some_endpoints(
+        {"service": "web", "slot": "web/1", "node": "a" * 32, "node_name": "node-a", "address": "10.0.0.1"}
+        | {"port": 8080, "container_port": 80, "protocol": "tcp"}
+    ),
+    "release": RELEASED,
     "accept": {"slot": "web/1", "node_name": "alpha", "accepted": [{"code": "data_missing", "cause": "it is gone"}]},
-    "remove": {"removed": "shop", "has_replicated_data": False, "data_hosts": [], "kept_data": []},
+    "remove": REMOVED,
     "join": {"joined": True, "nodes": 3},
     "invite": {
         "token": "gary1.abc",
@@ -126,7 +129,7 @@ _COMMANDS = {
 }
 _SHOWN = {
     "nodes": ["node-a (this node)", "alive", "10.0.0.1:7946", "3/100", "8 GiB", "docker", "zone=z1"],
-    "ps": ["shop", "degraded", "1/2", "web", "node-a"],
+    "ps": ["shop", "degraded", "1/2", "node-a"],
     "status": [
         "copies of its state: 1 (minimum 3)",
         "0.0.0.0:8080->80/tcp",

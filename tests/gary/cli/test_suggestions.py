@@ -18,9 +18,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import a_node
-from tests.gary.cli.support import SHOP, WHOLE, gary
+from tests.gary.cli.support import RELEASED, REMOVED, SHOP, WHOLE, a_listing, a_summary, gary, some_endpoints
 
-ONE = {"deployments": [{"name": "shop"}, {"name": "proxy", "network": {"internal": False}}]}
+ONE = a_listing(a_summary("shop"), a_summary("proxy", network={"internal": False, "containers": []}))
 NO_SUCH = CommandError(ErrorCode.NOT_FOUND, "not found")
 TOKEN = "gary1." + "Ab-_" * 200
 
@@ -62,14 +62,20 @@ def test_an_unknown_command_gets_a_suggestion_but_a_typo_never_suggests_an_irrev
 def test_unambiguous_aliases_and_omitted_arguments_are_accepted(
     agent: AgentDouble, commands: PreparedCommands, typed: str, operation: str
 ) -> None:
-    commands.answers = {"ps": ONE, "status": WHOLE}
+    commands.answers = {
+        "ps": ONE,
+        "status": WHOLE,
+        "endpoints": some_endpoints(),
+        "promises": {"promises": []},
+        "remove": REMOVED,
+    }
     assert gary(agent, *typed.split()).exit_code == 0
     *_, (requested, arguments) = (each for each in commands.given if each[0] != "nodes" or operation == "nodes")
     assert (requested, arguments.get("app", SHOP)) == (operation, SHOP)
 
 
 def test_the_application_name_is_required_if_there_are_several(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"ps": {"deployments": [{"name": "blog"}, {"name": "shop"}]}}
+    commands.answers = {"ps": a_listing(a_summary("blog"), a_summary("shop"))}
     result = gary(agent, "status")
     assert (result.exit_code, "blog, shop" in result.stderr) == (2, True)
 
@@ -116,6 +122,8 @@ def test_irreversible_commands_ask_for_confirmation_at_a_terminal(
     commands.answers = {
         "plan_expulsion": {"warnings": ["shop/db/1 cannot run"]},
         "expel": {"expelled": "b" * 32, "name": "b"},
+        "release": RELEASED,
+        "remove": REMOVED,
     }
     keyboard, line = pty.openpty()
     try:

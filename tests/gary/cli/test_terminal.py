@@ -22,7 +22,7 @@ from gary.cli.output.tables import TextTable
 from gary.cli.output.wrapping import wrapped
 from gary.daemon.log_format import JsonFormatter, TextFormatter, print_startup_error
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import gary
+from tests.gary.cli.support import DEPLOYED, REMOVED, gary
 
 REPOSITORY = Path(__file__).parents[3]
 HOSTILE = "é\x1b[2J\x9b\x7f\u202e\udcff\nforged[/x]"
@@ -173,6 +173,7 @@ def test_only_a_containers_own_output_passes_through(agent: AgentDouble, command
 def test_a_network_name_is_normalized_as_in_a_compose_file_or_refused(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
+    commands.answers = {"deploy": DEPLOYED, "remove": REMOVED}
     assert gary(agent, "network", "create", "My.Net").stdout == "created network my-net\n"
     assert [arguments["spec"]["name"] for op, arguments in commands.given if op == "deploy"] == ["my-net"]
     assert gary(agent, "network", "rm", "My.Net").stdout == "removed network my-net\n"

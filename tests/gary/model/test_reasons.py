@@ -11,6 +11,7 @@ from gary.model import frozen_text, reasons
 from gary.model.reasons import ReasonCode
 from gary.runtime.errors import RegistryTrouble
 from gossip import transport
+from tests.gary.cli.support import a_slot, a_status
 
 
 def test_the_strings_that_released_versions_compare_never_change():
@@ -86,7 +87,7 @@ def test_the_detail_of_a_reason_changes_neither_its_code_nor_its_exit_code(exit_
     ],
 )
 def test_deploy_keeps_waiting_by_the_reason_code(fields, progress):
-    status = {"generation": 1, "state": "degraded", "slots": [{"slot": "web/1", "state": "failing", **fields}]}
+    status = a_status("degraded", a_slot("web/1", "failing", **fields))
     watch = DeployWatch(1, timeout_s=1000.0, now=0.0)
     watch.judge(status, 0.0)
     assert watch.judge(status, STALL_TIMEOUT_S) is progress

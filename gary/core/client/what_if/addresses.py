@@ -8,9 +8,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
-from gary.core.client.what_if.prediction import Json, Prediction, fault_on
+from gary.core.client.what_if.prediction import Prediction, fault_on
 from gary.model.identity import NodeId, rendezvous, service_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.placement import AddressFacts, PlacementReply
 
 _Hosts = Mapping[str, set[NodeId]]
 """The nodes that run each service."""
@@ -37,7 +41,7 @@ class AddressPrediction:
 
 
 def predict_addresses(
-    applications: Sequence[Json],
+    applications: Sequence[PlacementReply],
     replicas: Sequence[Prediction],
     lost: Collection[NodeId],
     survivors: Collection[NodeId],
@@ -48,15 +52,15 @@ def predict_addresses(
 
 
 def _of_application(
-    facts: Json, replicas: Sequence[Prediction], lost: Collection[NodeId], survivors: Collection[NodeId]
+    facts: PlacementReply, replicas: Sequence[Prediction], lost: Collection[NodeId], survivors: Collection[NodeId]
 ) -> Iterator[AddressPrediction]:
     targets = {each.slot: each.to for each in replicas if each.application == facts["name"]}
     staying: dict[str, set[NodeId]] = {service["name"]: set() for service in facts["services"]}
     running = {name: set[NodeId]() for name in staying}
-    for row in facts["slots"]:
-        if node := targets.get(slot := row["slot"], row["node"]):
+    for replica in facts["slots"]:
+        if node := targets.get(slot := replica["slot"], replica["node"]):
             running[service_of(slot)].add(node)
-            staying[service_of(slot)].update({node} & {row["node"]})
+            staying[service_of(slot)].update({node} & {replica["node"]})
     published = facts["host_addresses"].items()
     if names := [name for name, nodes in published if running[name] and any(node in lost for node in nodes)]:
         yield AddressPrediction(facts["name"], names, AddressOutcome.CHANGES)
@@ -78,6 +82,6 @@ def _of_application(
         yield AddressPrediction(facts["name"], row["services"], AddressOutcome.LOST, row["address"], reason=reason)
 
 
-def _served(address: Json, hosts: _Hosts, node: NodeId) -> int:
+def _served(address: AddressFacts, hosts: _Hosts, node: NodeId) -> int:
     """Return how many of the address's services a client would reach through ``node``."""
     return sum(node in hosts[name] if name in address["local"] else bool(hosts[name]) for name in address["services"])

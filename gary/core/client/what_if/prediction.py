@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING
 
 from gary.core.client.what_if.capacity import MEASURED, Demand, free_on, needs_of
 from gary.core.deployments.scheduling.grades import Fitness, Grade
@@ -21,7 +21,17 @@ from gary.core.replication.prediction import Copy, Fate, GroupFacts, Obstacle, f
 from gary.model.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 
-Json = Mapping[str, Any]
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow
+    from gary.protocol.replies.placement import (
+        CopyFacts,
+        FitnessFacts,
+        PlacementReply,
+        ReplicatedFacts,
+        ServiceFacts,
+        SlotFacts,
+        Suitability,
+    )
 
 NO_DATA = "it starts EMPTY, because it has no volume or bind mount to copy"
 _CONTESTED = "other replicas may take its place first"
@@ -73,11 +83,11 @@ class Prediction:
     is_contested: bool = False
 
 
-def live_nodes(nodes: Sequence[Json]) -> list[Json]:
-    return [node for node in nodes if node["status"] in ("alive", "suspect")]
+def live_nodes(nodes: Sequence[NodeRow | ExpelledNode]) -> list[NodeRow]:
+    return [node for node in nodes if "address" in node and node["status"] in ("alive", "suspect")]
 
 
-def zones(nodes: Sequence[Json]) -> dict[str, list[NodeId]]:
+def zones(nodes: Sequence[NodeRow | ExpelledNode]) -> dict[str, list[NodeId]]:
     """Return the live nodes of each zone, sorted by the zone's name."""
     found: dict[str, list[NodeId]] = {}
     for node in live_nodes(nodes):
@@ -86,7 +96,9 @@ def zones(nodes: Sequence[Json]) -> dict[str, list[NodeId]]:
     return dict(sorted(found.items()))
 
 
-def predict(nodes: Sequence[Json], applications: Sequence[Json], lost: Collection[NodeId]) -> list[Prediction]:
+def predict(
+    nodes: Sequence[NodeRow | ExpelledNode], applications: Sequence[PlacementReply], lost: Collection[NodeId]
+) -> list[Prediction]:
     """Return a prediction for each replica that the simultaneous loss of the ``lost`` nodes affects, worst first."""
     survivors = [node for node in live_nodes(nodes) if node["node"] not in lost]
     ports = _host_ports(applications)
@@ -101,18 +113,21 @@ def predict(nodes: Sequence[Json], applications: Sequence[Json], lost: Collectio
     return sorted(found, key=lambda each: (worst_first(each.outcome), each.application, slot_order(each.slot)))
 
 
-def _host_ports(applications: Sequence[Json]) -> dict[NodeId, list[tuple[int, str]]]:
+def _host_ports(applications: Sequence[PlacementReply]) -> dict[NodeId, list[tuple[int, str]]]:
     """Return the ports that the replicas on each node publish. A node does not tell its peers about them."""
     found: dict[NodeId, list[tuple[int, str]]] = {}
     for facts in applications:
-        ports = {service["name"]: service["host_ports"] for service in facts["services"]}
+        ports = {service["name"]: _ports_of(service) for service in facts["services"]}
         for row in facts["slots"]:
-            published = ports.get(service_of(row["slot"]), ())
-            found.setdefault(row["node"], []).extend((number, kind) for number, kind in published)
+            found.setdefault(row["node"], []).extend(ports.get(service_of(row["slot"]), ()))
     return found
 
 
-def _room(node: Json, published: Collection[tuple[int, str]]) -> AvailableResources:
+def _ports_of(service: ServiceFacts) -> list[tuple[int, str]]:
+    return [(int(number), str(protocol)) for number, protocol in service["host_ports"]]
+
+
+def _room(node: NodeRow, published: Collection[tuple[int, str]]) -> AvailableResources:
     ports = (port.partition("/") for port in node["host_ports"])
     return AvailableResources(
         node["node"],
@@ -129,25 +144,23 @@ def _room(node: Json, published: Collection[tuple[int, str]]) -> AvailableResour
     )
 
 
-def measured_memory(node: Json) -> MemoryRoom | None:
-    found = node["measured_memory"]
-    return MemoryRoom(*(found[each.name] for each in fields(MemoryRoom))) if found else None
+def measured_memory(node: NodeRow) -> MemoryRoom | None:
+    if not (found := node["measured_memory"]):
+        return None
+    return MemoryRoom(found["total_bytes"], found["free_bytes"], found["guessed_bytes"], found["free_swap_bytes"])
 
 
-def memory_of(slot: Json) -> MemoryNeed:
-    found = slot.get("memory")  # A stopped slot has none.
-    return MemoryNeed(*(found[name] for name in MemoryNeed._fields)) if found else NO_NEED
+def memory_of(slot: SlotFacts) -> MemoryNeed:
+    if not (found := slot.get("memory")):
+        return NO_NEED
+    return MemoryNeed(found["expected_bytes"], found["guessed_bytes"], found["must_fit"], found["own_hosts"])
 
 
-def _fitness(found: Json | None) -> Fitness:
+def _fitness(found: FitnessFacts | None) -> Fitness:
     return Fitness() if found is None else Fitness(Grade(found["grade"]), found["reason"])
 
 
-def _fitness_of_copy(copy: Json) -> Fitness:
-    return _fitness(copy["fitness"])
-
-
-def fault_on(node: NodeId, facts: Json) -> Fitness:
+def fault_on(node: NodeId, facts: Suitability) -> Fitness:
     """Return the worst fault of ``node`` for the service or the address that ``facts`` describes."""
     return _fitness(facts["faults"].get(node))
 
@@ -164,18 +177,18 @@ class _Application:
 
     def __init__(
         self,
-        facts: Json,
+        facts: PlacementReply,
         lost: Collection[NodeId],
         rooms: dict[NodeId, AvailableResources],
         sizes: Mapping[NodeId, NodeSize],
     ) -> None:
         self._facts = facts
-        self._name: str = facts["name"]
+        self._name = facts["name"]
         self._lost = lost
         self._rooms = rooms
         self._sizes = sizes
-        self._services: dict[str, Json] = {service["name"]: service for service in facts["services"]}
-        self._rows: dict[Slot, Json] = {row["slot"]: row for row in facts["slots"]}
+        self._services = {service["name"]: service for service in facts["services"]}
+        self._rows = {row["slot"]: row for row in facts["slots"]}
         self._unwritable = facts["unwritable"]
         self._members = [node for node in facts["members"] if node in rooms]
         self._kept = Counter((row["node"], service_of(row["slot"])) for row in facts["slots"])
@@ -189,7 +202,7 @@ class _Application:
         row, name = self._rows[prediction.slot], service_of(prediction.slot)
         if group := next((each for each in self._facts["groups"] if prediction.slot in each["slots"]), None):
             # A holder takes over whatever it has reserved, but it cannot share a host port or exhaust its memory.
-            ports = dict.fromkeys((str(tuple(port)) for port in self._services[name]["host_ports"]), 1)
+            ports = dict.fromkeys(map(str, _ports_of(self._services[name])), 1)
             holders = [free[node] for node in self._holders(prediction.slot)]
             if holders and not any(ports.keys().isdisjoint(each) for each in holders):
                 reason = "its host port is in use on every host with a copy"
@@ -255,28 +268,28 @@ class _Application:
         if stateless:
             yield from self._placed(stateless)
 
-    def _fate(self, group: Json) -> Fate:
+    def _fate(self, group: ReplicatedFacts) -> Fate:
         """Decide once for each group, before its replicas take memory from their new host."""
         if (first := group["slots"][0]) not in self._fates:
             self._fates[first] = fate_of(self._group_facts(group), self._rooms)
         return self._fates[first]
 
-    def _has_able_holder(self, group: Json) -> bool:
-        return any(c["node"] in self._rooms and _fitness_of_copy(c).grade < Grade.UNABLE for c in group["copies"])
+    def _has_able_holder(self, group: ReplicatedFacts) -> bool:
+        return any(c["node"] in self._rooms and _fitness(c["fitness"]).grade < Grade.UNABLE for c in group["copies"])
 
-    def _group_facts(self, group: Json) -> GroupFacts:
+    def _group_facts(self, group: ReplicatedFacts) -> GroupFacts:
         needs = (memory_of(self._rows[slot]) for slot in group["slots"] if slot in self._rows)
         need = combined(each for each in needs if each.must_fit)
 
-        def fitness(copy: Json) -> Fitness:
+        def fitness(copy: CopyFacts) -> Fitness:
             is_short = copy["node"] in self._rooms and self._rooms[copy["node"]].is_exhausted_by(need)
-            return Fitness(Grade.UNABLE, EXHAUSTED) if is_short else _fitness_of_copy(copy)
+            return Fitness(Grade.UNABLE, EXHAUSTED) if is_short else _fitness(copy["fitness"])
 
         copies = [Copy(c["node"], c["age_s"], c["is_recent"], fitness(c)) for c in group["copies"]]
         mode, voters = Partition(group["mode"]), tuple(map(frozenset, group["voters"]))
         return GroupFacts(mode, group["home"], voters, copies, group["uncopied"], self._unwritable, group["deposed"])
 
-    def _of_replicated(self, slot: Slot, group: Json) -> Prediction:
+    def _of_replicated(self, slot: Slot, group: ReplicatedFacts) -> Prediction:
         obstacle, best, newest = self._fate(group)
         has_data = slot not in group["without_mounts"]
         age_s = newest.age_s if newest and has_data and obstacle is not Obstacle.UNCOPIED else None
@@ -296,7 +309,7 @@ class _Application:
             return Prediction(self._name, slot, Outcome.MOVES, _joined(NO_DATA, fault), best.node)
         return Prediction(self._name, slot, Outcome.FAILS_OVER, fault, best.node, age_s, data_from=newest.node)
 
-    def _placed(self, rows: Sequence[Json]) -> Iterator[Prediction]:
+    def _placed(self, rows: Sequence[SlotFacts]) -> Iterator[Prediction]:
         vacancies = {row["slot"]: self._vacancy(row) for row in rows}
         kept: dict[NodeId, list[Slot]] = {}
         for row in self._facts["slots"]:
@@ -317,7 +330,7 @@ class _Application:
                 reasons = sorted(set(result.declined[slot].values()))
                 yield Prediction(self._name, slot, Outcome.DOES_NOT_FIT, "; ".join(reasons))
 
-    def _vacancy(self, row: Json) -> Vacancy:
+    def _vacancy(self, row: SlotFacts) -> Vacancy:
         unsuitable = self._services[service_of(row["slot"])]["unsuitable"]
         reasons = {node: reason for reason, nodes in unsuitable.items() for node in nodes}
         slot, places = row["slot"], frozenset(row["places"])
@@ -330,7 +343,7 @@ class _Application:
             facts["name"],
             runtime=RuntimeName.ANY,
             resources=Resources(reserve_cpus=facts["cpus"], reserve_memory_bytes=facts["memory_bytes"]),
-            ports=tuple(Port(port, protocol, port) for port, protocol in facts["host_ports"]),
+            ports=tuple(Port(port, protocol, port) for port, protocol in _ports_of(facts)),
             replicas_per_node_max=facts["per_node_max"],
             spread=tuple(facts["spread"]),
         )

@@ -6,14 +6,18 @@ from types import SimpleNamespace
 
 import pytest
 
+from gary.cli.connection.client import Client
 from gary.cli.dashboard import feeds
 from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.elements import note, plain
 from gary.cli.dashboard.overview import overview_page
+from gary.cli.dashboard.pages import render
 from gary.compose import load
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Constraint
 from tests.benchmarks.measuring import wait_until
+from tests.gary.cli.nodes.samples import a_node
+from tests.gary.cli.support import a_listing, a_summary
 from tests.simulations.support import app, cluster_of, settled
 
 
@@ -35,6 +39,17 @@ def test_a_page_that_is_shown_again_keeps_its_last_view_while_the_cluster_times_
     reading = shown.read("ps", time_out)
     shown.close()
     assert (reading.value, reading.is_stale) == ("whole", True)
+
+
+@pytest.mark.parametrize(("path", "operation"), [(["app", "shop"], "status"), (["what-if"], "placement")])
+def test_a_page_names_the_field_that_a_response_lacks(agent, commands, operator_key, path, operation):
+    commands.answers = {"ps": a_listing(a_summary()), "nodes": {"nodes": [a_node("a")]}, operation: {"id": "0"}}
+    agents, shown = feeds.Agents([Client(agent.socket_path, operator_key)]), feeds.Feeds()
+    error = f"invalid response from the agent to '{operation}'"
+    try:
+        wait_until(lambda: error in json.dumps(render(path, agents, shown, str)), 30.0, "the error")
+    finally:
+        shown.close()
 
 
 def pages(cluster, host):

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from gary.cli.demo import cluster, command
+from tests.gary.cli.support import a_service, a_slot, a_status
 from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[4]
@@ -99,8 +100,8 @@ def test_a_chosen_port_is_not_chosen_again_before_its_agent_listens(monkeypatch:
 
 def test_the_demo_waits_until_each_replica_is_healthy_and_runs_once(monkeypatch: pytest.MonkeyPatch) -> None:
     def status(*replicas):
-        slots = [{"slot": slot, "node": node, "node_name": node, "state": "healthy"} for slot, node in replicas]
-        return {"slots": slots, "services": [{"wanted": 2}]}
+        slots = [a_slot(slot, "healthy") | {"node": node, "node_name": node} for slot, node in replicas]
+        return a_status("whole", *slots, services=[a_service(wanted=2)])
 
     statuses = [
         status(("web/1", "a"), ("web/2", "b"), ("web/2", "c")),

@@ -13,7 +13,7 @@ from gary.cli.deploy.progress_output import progress_page
 from gary.core.commands.deploy.replication_check import HostLoss
 from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_missing, a_slot, a_status, gary
 
 LONG = "the image cannot be pulled: pull access denied for ngix, repository does not exist or may require a login"
 UPDATED = DEPLOYED | {"created": False}
@@ -78,7 +78,7 @@ def test_waiting_stops_at_once_if_a_later_change_replaces_the_deploy(
 
 def test_a_long_error_is_printed_once(agent: AgentDouble, commands: PreparedCommands) -> None:
     slots = [a_slot(f"web/{index}", "failing", reason=LONG) for index in range(6)]
-    missing = [{"slot": slot["slot"], "detail": f"{LONG}; its data is there"} for slot in slots]
+    missing = [a_missing(slot["slot"], f"{LONG}; its data is there") for slot in slots]
     commands.answers = {"status": a_status("degraded", *slots, missing=missing)}
     assert gary(agent, "status", "shop").stdout.count(LONG) == 1
 

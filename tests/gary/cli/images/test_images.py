@@ -20,7 +20,7 @@ from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credenti
 from gary.docker_client.api_versions import NEWEST_TESTED
 from gary.model.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_service, a_slot, a_status, gary, some_content
 from tests.gary.compose.test_builds import application
 
 
@@ -199,14 +199,14 @@ def test_unreadable_credentials_cause_a_warning(home: Path, capsys: pytest.Captu
 
 
 def held_by(*names: str, reason: str = "") -> dict[str, object]:
-    return WHOLE | {"images": [{"name": "nginx", "origin": "local", "held_by": names, "wanted": 2, "reason": reason}]}
+    return WHOLE | {"images": [some_content("nginx", names, reason=reason)]}
 
 
 def test_status_shows_the_image_id_on_each_member(agent: AgentDouble, commands: PreparedCommands) -> None:
-    pin = {"variants": [{"platform": "linux/amd64", "id": "sha256:" + "0" * 64}]}
+    pin = {"digest": "", "variants": [{"platform": "linux/amd64", "id": "sha256:" + "0" * 64}]}
     ids = {name: {"linux/amd64": "sha256:" + digit * 64} for name, digit in {"a": "1", "b": "2", "c": "2"}.items()}
-    image = {"name": "nginx", "origin": "local", "held_by": ["a", "b", "c", "older"], "engine_ids": ids}
-    commands.answers = {"status": WHOLE | {"services": [{"image": "nginx", "pin": pin}], "images": [image]}}
+    image = some_content("nginx", ["a", "b", "c", "older"], engine_ids=ids)
+    commands.answers = {"status": WHOLE | {"services": [a_service(pin=pin)], "images": [image]}}
     rows = [
         line.split() for line in gary(agent, "status", "shop", "-v").stdout.splitlines() if line.startswith("nginx")
     ]

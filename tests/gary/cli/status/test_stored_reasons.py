@@ -10,7 +10,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.reasons import describe, exited
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import an_event
-from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_missing, a_slot, a_status, gary
 
 STORED = exited(3)
 FAILING = a_slot("web/1", "failing", reason=STORED)
@@ -21,10 +21,10 @@ FAILURE = {"slot": "web/1", "node_name": "node-a", "at": 0.0, "reason": STORED, 
     ("command", "answer"),
     [
         ("status", a_status("degraded", FAILING)),
-        ("status", WHOLE | {"missing": [{"slot": "web/3", "detail": STORED}]}),
+        ("status", WHOLE | {"missing": [a_missing("web/3", STORED)]}),
         ("status", WHOLE | {"updates": [{"service": "web", "state": "paused", "reason": f"web/1: {STORED}"}]}),
         ("status", WHOLE | {"failures": [FAILURE | {"check_output": "refused"}]}),
-        ("promises", {"promises": [FAILING]}),
+        ("promises", {"promises": [FAILING | {"claim": "1", "assessments": {}}]}),
         ("events", [an_event(f"web/1: {STORED}")]),
         ("status", CommandError(ErrorCode.CONFLICT, f"web/1: {STORED}")),
     ],
@@ -44,7 +44,7 @@ def test_a_failed_deploy_rewords_reasons_but_not_the_logs_of_containers(
 ) -> None:
     commands.answers = {
         "scale": DEPLOYED | {"replicas_before": {}},
-        "status": a_status("degraded", FAILING, failures=[FAILURE], missing=[{"slot": "web/1", "detail": STORED}]),
+        "status": a_status("degraded", FAILING, failures=[FAILURE], missing=[a_missing("web/1", STORED)]),
         "logs": [FAILURE | {"lines": [{"stream": "stdout", "line": STORED}]}],
     }
     lines = gary(agent, "scale", "shop", "web=1", "--timeout", "0").stderr.splitlines()

@@ -17,7 +17,7 @@ from gary.model.formats import FIRST
 from gary.spec import Mount, Payload, Service, from_json
 from gary.spec.host_data import UNKNOWN
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, WHOLE, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, gary, some_content
 from tests.gary.compose.judge import write
 
 
@@ -134,7 +134,7 @@ def test_files_too_large_for_the_spec_are_offered_as_blobs(project: Project) -> 
 def test_a_deploy_waits_for_the_copies_of_large_files(project: Project, commands: PreparedCommands) -> None:
     write(project.directory, {"conf/a": "x" * 100_000})
     project.deploy("volumes: ['./conf:/conf:ro']")
-    commands.answers["status"] = WHOLE | {"large_files": [{"name": "the path conf", "held_by": ["a"], "wanted": 2}]}
+    commands.answers["status"] = WHOLE | {"large_files": [some_content("the path conf", ["a"])]}
     result = gary(project.agent, "deploy", project.directory / "compose.yaml", "-d", "--timeout", "0")
     assert (result.exit_code, "the path conf: 1 of 2 copies" in result.stderr) == (1, True)
 
