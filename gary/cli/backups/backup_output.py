@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.connection.client import Answer
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.text.shell_commands import shell_command
@@ -23,6 +22,7 @@ if TYPE_CHECKING:
         RestorePlan,
         RestoreStatus,
     )
+    from gary.protocol.replies.status import StatusReply
 
 _UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
 """Each unit of an age, with its length in seconds and the smallest amount for which it is used."""
@@ -108,7 +108,7 @@ def restored_lines(plan: RestorePlan, finished: RestoreStatus | None, missing: S
     return lines
 
 
-def last_backup_line(status: Answer) -> str:
+def last_backup_line(status: StatusReply) -> str:
     backup = status.get("backup")
     if backup is None or (last := backup["last"]) is None:
         return f"Last backup: none; to make one now, run: {shell_command('gary backup {}', status['name'])}"
@@ -116,7 +116,7 @@ def last_backup_line(status: Answer) -> str:
     return f"Last backup: {age(last['age_s'])}, {format_size(last['size_bytes'])}{upcoming}"
 
 
-def needs_backup_details(status: Answer) -> bool:
+def needs_backup_details(status: StatusReply) -> bool:
     """Whether ``status_lines`` has more to say than ``last_backup_line``."""
     if (backup := status.get("backup")) is None:
         return False
@@ -125,7 +125,7 @@ def needs_backup_details(status: Answer) -> bool:
     return any((*findings, check and check["damage"], restore and (restore["waiting"] or _kept_lines(restore, ""))))
 
 
-def status_lines(status: Answer) -> list[str]:
+def status_lines(status: StatusReply) -> list[str]:
     """Return the lines about backups for ``gary status``, or none if the application has no backup settings."""
     if (backup := status.get("backup")) is None:
         return []

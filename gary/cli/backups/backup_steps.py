@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_steps import INTERRUPTED_CHANGE, explain_ctrl_c, wait_and_report
 from gary.cli.deploy.deploy_wait import ProgressLines, status_or_error, status_unavailable_error
 from gary.cli.exit_codes import BadInput, NotConverged
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from gary.protocol.replies.common import Gap
     from gary.protocol.replies.deploy import DeployReply
     from gary.protocol.replies.drills import DrillReply
+    from gary.protocol.replies.status import StatusReply
 
     StreamItem = JobStep | Gap | BackupReply | BackupsReply | ReadBackupReply | DeployReply | DrillReply
 
@@ -117,8 +118,7 @@ def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> Resto
             if is_stuck:
                 raise NotConverged(f"{app}: a later change has replaced this restore.")
         elif not restore["waiting"]:
-            finished: RestoreStatus = restore
-            return finished
+            return restore
         elif restore["failures"] or is_stuck:
             raise _failed(app, status, restore)
         else:
@@ -130,7 +130,7 @@ def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> Resto
         time.sleep(POLL_S)
 
 
-def _failed(app: str, status: Answer, restore: RestoreStatus) -> NotConverged:
+def _failed(app: str, status: StatusReply, restore: RestoreStatus) -> NotConverged:
     failures = restore["failures"]
     causes = [f"{row['slot']} on {row['node_name']}: {row['reason']}" for row in failures]
     causes += [f"{slot} needs a host of its own; add one" for slot in restore["needs_host"]]

@@ -6,7 +6,6 @@ import shlex
 from typing import TYPE_CHECKING
 
 from gary.cli.backups.backup_output import age
-from gary.cli.connection.client import Answer
 from gary.cli.containers.failed_container_logs import plain
 from gary.cli.output.cells import cell, reason_cell
 from gary.cli.output.sizes import format_size
@@ -16,6 +15,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.drills import CheckOutcome, CheckRow, ComparedData, DrillReply, DrillRow
+    from gary.protocol.replies.status import StatusReply
 
 _CHECK_LINES_SHOWN = 20
 
@@ -80,7 +80,7 @@ def _outcome_lines(outcome: CheckOutcome) -> list[str]:
     return [*lines[:_CHECK_LINES_SHOWN], *(["(see --json for more)"] if lines[_CHECK_LINES_SHOWN:] else [])]
 
 
-def drill_lines(status: Answer) -> list[str]:
+def drill_lines(status: StatusReply) -> list[str]:
     """Return the lines about drills for ``gary status``: the application's last ones, or that it is one itself."""
     if original := status.get("drill_of"):
         command = shell_command("gary remove {}", status["name"])

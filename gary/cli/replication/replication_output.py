@@ -9,7 +9,6 @@ from rich.padding import Padding
 from rich.text import Text
 
 from gary.cli.backups.backup_output import age
-from gary.cli.connection.client import Answer
 from gary.cli.output.cells import local_time
 from gary.cli.output.sizes import format_size
 from gary.cli.output.styles import BAD, GOOD, PENDING, indented
@@ -27,9 +26,10 @@ if TYPE_CHECKING:
         SnapshotFacts,
         SnapshotsReply,
     )
+    from gary.protocol.replies.status import StatusReply
 
 
-def replication_section(status: Answer, *, is_verbose: bool = True) -> list[RenderableType]:
+def replication_section(status: StatusReply, *, is_verbose: bool = True) -> list[RenderableType]:
     parts: list[RenderableType] = [Text("Replication")]
     for group in status.get("replication", ()):
         parts.append(indented(_heading(group) if is_verbose or group["mode"] is None else slots_of(group)))
@@ -39,7 +39,7 @@ def replication_section(status: Answer, *, is_verbose: bool = True) -> list[Rend
     return parts
 
 
-def needs_replication_details(status: Answer) -> bool:
+def needs_replication_details(status: StatusReply) -> bool:
     """Whether ``replication_section`` has more to say than that all copies are current."""
     groups = status.get("replication", ())
     return any(_notes(status["name"], group) or not _are_copies_current(group) for group in groups)
@@ -87,7 +87,7 @@ def _copy_state(copy: CopyRow) -> Text:
     return Text("copying", PENDING) if copy["age_s"] is None else Text("current", GOOD)
 
 
-def promotion_advice(app: str, group: Answer) -> PromotionHint:
+def promotion_advice(app: str, group: GroupRow) -> PromotionHint:
     """Return how to end a group's wait."""
     needs_force = group["waiting"] is not None and group["waiting"]["needs_force"]
     return promotion_hint(f"{app}/{group['name']}", needs_force=needs_force)
@@ -111,7 +111,7 @@ def _notes(app: str, group: GroupRow) -> list[str]:
     return lines
 
 
-def restore_advice(status: Answer) -> list[str]:
+def restore_advice(status: StatusReply) -> list[str]:
     """Return how to bring back the services that fail after an update, for the error of a deploy or a rollback."""
     return [line for group in status.get("replication", ()) for line in _restore_advice(status["name"], group)]
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer
 from gary.cli.output.sizes import format_size
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
+    from gary.protocol.replies.replication import ForSlots
     from gary.protocol.replies.volumes import MovedData, MoveRow
 
 
-def slots_of(move: Answer) -> str:
+def slots_of(move: ForSlots) -> str:
     return ", ".join(move["slots"])
 
 
@@ -39,7 +39,7 @@ def _name(row: MovedData) -> str:
     return f"volume {name}" if row["kind"] == "volume" else name
 
 
-def step_line(app: str, move: Answer) -> str:
+def step_line(app: str, move: MoveRow) -> str:
     """Return what an unfinished move is doing or waiting for, without the amount that is copied."""
     target, step = move["to"], move["step"]
     line = {
@@ -47,7 +47,7 @@ def step_line(app: str, move: Answer) -> str:
         "stopped": f"stopped the service; copying the rest to {target}",
         "starting": f"starting on {target}",
         "cancelling": f"the service stays stopped until {target} confirms that the move is cancelled",
-    }.get(step, f"{step}")
+    }.get(step, step)
     down = move["down"]
     if down:
         line += f"; waiting for {' and '.join(down)}, which {'is' if len(down) == 1 else 'are'} down"

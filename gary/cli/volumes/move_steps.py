@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, TypeVar
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import TRANSIENT_ERRORS, NotConverged
 from gary.cli.terminal import print_result, print_stderr, print_stdout, progress_message
 from gary.cli.volumes import move_output as output
@@ -19,6 +19,7 @@ from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import DrainReply
     from gary.protocol.replies.replication import OperationState
     from gary.protocol.replies.volumes import MoveRow, NeedlessMove
 
@@ -83,13 +84,13 @@ def finish_move(agent: Client, app: str, move: MoveRow, *, is_quiet: bool) -> Mo
     return last
 
 
-def move_staying(agent: Client, drained: Answer, *, as_json: bool) -> None:
+def move_staying(agent: Client, drained: DrainReply, *, as_json: bool) -> None:
     """Move the stateful replicas that a finished drain has listed, one group at a time.
 
     A failed move does not stop the others. Raises ``NotConverged`` at the end if any replica stays.
     """
     pending = [(row["application"], row["slot"]) for row in drained.get("staying", ())]
-    problems = [f"you have no access to deployment {id[:8]}" for id in drained.get("withheld", ())]
+    problems = [f"you have no access to deployment {id!s:.8}" for id in drained.get("withheld", ())]
     while pending:
         app, slot = pending.pop(0)
         try:
