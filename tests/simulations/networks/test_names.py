@@ -169,7 +169,7 @@ def test_services_with_the_same_name_in_a_shared_network_are_distinguished_in_dn
         for name in (*names, f"{app}-web-1.proxy"):
             assert containers.reached("front-traefik-1", name) == {f"{app}-web-1"}, name
     status = cluster.answer(cluster.hosts[0], "status", {"app": "proxy"})
-    listed = sorted(row[:2] for row in shown(network_containers_table(status))[2:])
+    listed = sorted(row[:2] for row in shown(network_containers_table(status["network"]))[2:])
     assert listed == [["blog", "db"], ["blog", "web"], ["front", "traefik"], ["shop", "web"]]
     endpoints = cluster.answer(cluster.hosts[0], "endpoints", {"app": "proxy"})
     owners = {row["name"]: row["applications"] for row in endpoints["names"]}

@@ -20,6 +20,7 @@ from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credenti
 from gary.docker_client.api_versions import NEWEST_TESTED
 from gary.model.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_service, a_slot, a_status, gary, some_content
 from tests.gary.compose.test_builds import application
 
@@ -66,7 +67,7 @@ def test_two_services_share_an_image_name_only_if_their_builds_are_equal() -> No
 )
 def test_an_image_is_built_for_the_platforms_of_eligible_nodes(service: str, wanted: list[str]) -> None:
     states = {"amd64": "alive", "arm64": "alive", "s390x": "dead"}
-    nodes = [{"name": name, "platform": f"linux/{name}", "status": status} for name, status in states.items()]
+    nodes = [a_node(name, platform=f"linux/{name}", status=status) for name, status in states.items()]
     found = application(f"web: {{{service}}}")
     assert build_platforms.platforms(found.builds[0], found.spec, nodes) == wanted
 
