@@ -18,7 +18,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import a_node
-from tests.gary.cli.support import RELEASED, REMOVED, SHOP, WHOLE, a_listing, a_summary, gary, some_endpoints
+from tests.gary.cli.support import DEPLOYED, RELEASED, REMOVED, SHOP, WHOLE, a_listing, a_summary, gary, some_endpoints
 
 ONE = a_listing(a_summary("shop"), a_summary("proxy", network={"internal": False, "containers": []}))
 NO_SUCH = CommandError(ErrorCode.NOT_FOUND, "not found")
@@ -68,6 +68,7 @@ def test_unambiguous_aliases_and_omitted_arguments_are_accepted(
         "endpoints": some_endpoints(),
         "promises": {"promises": []},
         "remove": REMOVED,
+        "restart": DEPLOYED,
     }
     assert gary(agent, *typed.split()).exit_code == 0
     *_, (requested, arguments) = (each for each in commands.given if each[0] != "nodes" or operation == "nodes")
