@@ -90,7 +90,7 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
     cluster = mixed_cluster(seed)
     facts, before = facts_of(cluster), healthy(cluster)
     lost = facts.lost_nodes(hosts, zones)
-    loss = facts.loss(lost)
+    loss = facts.detailed_loss(lost)
     assert all(row["slot"] in str(shown(loss_page(loss))) for row in loss["replicas"])
     losses = facts.each_loss()
     assert ["zone", "c"] in [line[:2] for line in shown(losses_table(losses))]

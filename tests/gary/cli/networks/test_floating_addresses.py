@@ -77,7 +77,7 @@ class Shop(Client):
 
     def loss(self, name):
         facts = cluster_facts(self.call)
-        return facts.loss(facts.lost_nodes([name], []))
+        return facts.detailed_loss(facts.lost_nodes([name], []))
 
     def page(self, build, *arguments):
         """Return the text of a page of the dashboard."""
@@ -117,7 +117,7 @@ def test_a_deploy_ends_with_the_floating_address_in_place_of_the_hosts_own():
         f"web/1 on {holder} at 127.0.0.1:8081",
     ]
     status["addresses"][0]["address"] = "2001:db8::50"
-    assert f"web at [2001:db8::50]:8080, held by {holder}" in address_lines(status, {})
+    assert f"web at [2001:db8::50]:8080, held by {holder}" in address_lines(status, None)
 
 
 def test_a_claim_command_is_not_shown_as_a_service_without_replicas():
