@@ -1,8 +1,8 @@
 """``gary secret set``, ``ls`` and ``rm``: manage the external secrets and configs that applications share."""
 
 import sys
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 import typer
 
@@ -14,8 +14,26 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import SummaryReply
+
 Name = Annotated[str, typer.Argument(metavar="SECRET", help="Name of the secret.")]
 _SET_EXAMPLE = "gary secret set db_password < password.txt"
+
+
+class _User(TypedDict):
+    """An application that uses a secret. ``name`` is None if this operator has no access to it."""
+
+    id: str
+    current: bool
+    name: str | None
+
+
+class _Secret(TypedDict):
+    name: str
+    version: int
+    users: list[_User]
+    members: list[str]
 
 
 # Typer's error for an extra argument would echo it, and that argument may be the secret value.
@@ -46,9 +64,9 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
         raise BadInput(message, hint="for a larger secret, use 'file:' in the Compose file")
     with progress_message(f"setting secret {name}"):
         answer = client(context).call(ops.DEPLOY, spec=to_json(external.secret(name, value)))
-    is_new, is_changed = bool(answer.get("created")), bool(answer.get("durable_on"))
+    is_new, is_changed = answer["created"], bool(answer["durable_on"])
     if as_json:
-        print_json({"name": name, "version": answer.get("generation"), "created": is_new, "changed": is_changed})
+        print_json({"name": name, "version": answer["generation"], "created": is_new, "changed": is_changed})
     elif is_new:
         print_stdout(f"created secret {name}")
     elif is_changed:
@@ -64,7 +82,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
     HELD BY lists the nodes that store the secret.
     """
     answer = client(context).call(ops.PS)
-    secrets, unanswered = _secrets(answer.get("deployments", ())), answer.get("unanswered", [])
+    secrets, unanswered = _secrets(answer["deployments"]), answer["unanswered"]
     if as_json:
         print_json({"secrets": secrets, "unanswered": unanswered})
         return
@@ -109,21 +127,18 @@ def _document_name(name: str) -> str:
     return external.PREFIX + name
 
 
-def _secrets(summaries: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Extract the secrets from the rows of a ``ps`` response, each with the applications that use it.
-
-    An application's name is None if this operator has no access to it.
-    """
-    names = {summary.get("id"): summary.get("name") for summary in summaries}
+def _secrets(summaries: Sequence["SummaryReply"]) -> list[_Secret]:
+    """Extract the secrets from the rows of a ``ps`` response, each with the applications that use it."""
+    names = {summary["id"]: summary["name"] for summary in summaries}
     return [
         {
-            "name": summary["secret"]["name"],
+            "name": secret["name"],
             "version": summary["generation"],
-            "users": [{**user, "name": names.get(user["id"])} for user in summary["secret"]["users"]],
+            "users": [{**user, "name": names.get(user["id"])} for user in secret["users"]],
             "members": summary["members"],
         }
         for summary in summaries
-        if summary.get("secret")
+        if (secret := summary.get("secret"))
     ]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import is_one_off
@@ -18,7 +18,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.containers import Dated, FailureLine, FailureLogs, LogsItem, SavedLine
-    from gary.protocol.replies.status import FailureRow
+    from gary.protocol.replies.status import FailureRow, StatusReply
 
 LINES_SHOWN = 20
 """How many log lines of each failed container are shown after a failed deploy."""
@@ -89,9 +89,9 @@ def previous(
     return sorted(found, key=lambda failure: failure["at"])
 
 
-def failing_checks(status: Answer) -> list[str]:
+def failing_checks(status: StatusReply) -> list[str]:
     """Return the output of one failing health check for each service, as lines for ``gary status``."""
-    checked = _one_per_service(entry for entry in status.get("failures", ()) if entry["check_output"])
+    checked = _one_per_service(entry for entry in status["failures"] if entry["check_output"])
     return [
         line
         for failure in checked
@@ -99,13 +99,13 @@ def failing_checks(status: Answer) -> list[str]:
     ]
 
 
-def evidence(client: Client, app: str, status: Answer) -> list[str]:
+def evidence(client: Client, app: str, status: StatusReply) -> list[str]:
     """Fetch the last log lines of one failed container per service, for the error message of a failed deploy.
 
     Returns an empty list if no container has failed.
     """
     report = []
-    for failure in _one_per_service(status.get("failures", ()))[:SERVICES_SHOWN]:
+    for failure in _one_per_service(status["failures"])[:SERVICES_SHOWN]:
         service, _, index = failure["slot"].partition("/")
         try:
             items = list(

@@ -138,7 +138,7 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
     hint = f"use {update} to update it, or {second} to start a second one with its own volumes"
     as_before = to_json(replace(with_host_paths(found), name=old))
     has_files = any(service.files for service in found.spec.services)
-    if has_files or change_lines(agent.call(ops.DEPLOY, spec=as_before, dry_run=True, replace=True)):
+    if has_files or change_lines(agent.call(ops.DEPLOY, spec=as_before, dry_run=True, replace=True)["changes"]):
         raise BadInput(message, hint=hint)
     print_stderr(f"warning: {message}: {hint}")
     return replace(found.spec, name=old)

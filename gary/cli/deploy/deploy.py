@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer
 from gary.cli.deploy.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -28,6 +27,7 @@ from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
+    from gary.protocol.replies.deploy import DeployReply
 
 RETRY_ADVICE = "gary.retry_advice"
 """A command that deploys a temporary file puts its own advice under this key of ``context.meta``."""
@@ -204,7 +204,7 @@ def deploy(
                 is_verbose=verbose,
             )
 
-            def send(chosen: "LocalArtifacts") -> Answer:
+            def send(chosen: "LocalArtifacts") -> "DeployReply":
                 chosen = dataclasses.replace(chosen, preview=lambda plan: warned.extend(warn_before_change(plan)))
                 with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
                     return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
@@ -214,16 +214,16 @@ def deploy(
             answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
         answer = with_unsaved_data_warnings(answer, found)
         shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
-        is_planned = dry_run or bool(answer.get("waits_for"))
+        is_planned = dry_run or "waits_for" in answer
         print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
-        if answer.get("waits_for"):
+        if "waits_for" in answer:
             wait_for_upgrade(answer, detach=detach)
             return
         if not dry_run and not detach:
             flags = {"--replace": replace, "--build": build, "--no-build": build is False}
             flags |= {"--no-way-back": no_way_back, "--take-over": take_over}
             advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
-            if answer.get("created") or planned is not None:
+            if answer["created"] or planned is not None:
                 advice = context.meta.get(
                     RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
                 )

@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Collection, Iterator
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.cli.application_names import hint_if_service_name
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.model.errors import CommandError
@@ -18,6 +18,10 @@ from gary.model.reasons import ReasonCode
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.status import StatusReply, WithoutNetwork
 
 WAIT_TIMEOUT_S = 300.0
 INTERRUPTED_CHANGE = "interrupted; the change may have been applied anyway"
@@ -33,20 +37,20 @@ Timeout = Annotated[
 
 
 def change_services(
-    agent: Client, operation: Operation, app: str, activity: str, as_json: bool, **arguments: object
-) -> Answer:
+    agent: Client, operation: Operation[DeployReply], app: str, activity: str, as_json: bool, **arguments: object
+) -> DeployReply:
     """Run an operation whose command takes ``APP[/SERVICE]``, print the changes, and return the response."""
     with (
         progress_message(activity),
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
         hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation.name, found, app)),
     ):
-        answer: Answer = agent.call(operation, app=app, **arguments)
+        answer: DeployReply = agent.call(operation, app=app, **arguments)
     print_changes(answer, as_json, dry_run=False)
     return answer
 
 
-def warn_before_change(plan: Answer) -> list[str]:
+def warn_before_change(plan: DeployReply) -> list[str]:
     """Say which failovers the planned change ends. Return the lines that were printed."""
     from gary.cli.deploy.plan_output import failover_warnings
 
@@ -56,37 +60,36 @@ def warn_before_change(plan: Answer) -> list[str]:
 
 
 def print_changes(
-    answer: Answer, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
+    answer: DeployReply, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
 ) -> None:
     """``warned``: the lines of ``warn_before_change``, which are not repeated."""
     from gary.cli.deploy.plan_output import change_lines, failover_warnings, warning_lines
 
     if as_json:
         lowered = failover_warnings(answer)
-        print_json({**answer, "warnings": [*lowered, *answer.get("warnings", ())]} if lowered else answer)
+        print_json({**answer, "warnings": [*lowered, *answer["warnings"]]} if lowered else answer)
         return
-    lines = change_lines(answer)
-    name = answer.get("name")
+    lines = change_lines(answer["changes"])
     verb = "would be " if dry_run else ""
-    outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
-    print_stdout(f"{name}: {outcome if lines else 'nothing to change'}")
+    outcome = f"{verb}{'created' if answer['created'] else 'changed'}"
+    print_stdout(f"{answer['name']}: {outcome if lines else 'nothing to change'}")
     for line in lines:
         print_stdout(f"  {line}")
-    for note in answer.get("notes", ()):
+    for note in answer["notes"]:
         print_stderr(f"note: {note}")
-    if not lines and not any(row.get("outcome") == "waits" for row in answer.get("host_loss", ())):
+    if not lines and not any(row["outcome"] == "waits" for row in answer.get("host_loss", ())):
         return
     for warning in (line for line in warning_lines(answer) if line not in warned):
         print_stderr(warning)
-    if with_members and not dry_run and (durable_on := answer.get("durable_on")):
-        print_stderr(f"saved on {', '.join(map(str, durable_on))}")
+    if with_members and not dry_run and answer["durable_on"]:
+        print_stderr(f"saved on {', '.join(answer['durable_on'])}")
 
 
-def print_host_loss(answer: Answer, agent: Client | None = None, *, is_verbose: bool = False) -> None:
+def print_host_loss(answer: DeployReply, agent: Client | None = None, *, is_verbose: bool = False) -> None:
     """Print what a loss does according to a deploy's plan. With ``agent``, check that against the running services."""
     from gary.cli.deploy.plan_output import host_loss_lines, without_known_outcomes
 
-    if agent is not None and any(row.get("outcome") == "fails_over" for row in answer.get("host_loss", ())):
+    if agent is not None and any(row["outcome"] == "fails_over" for row in answer.get("host_loss", ())):
         from gary.cli.status.protection import with_present_outcomes
 
         answer = with_present_outcomes(agent.call, answer)
@@ -94,7 +97,7 @@ def print_host_loss(answer: Answer, agent: Client | None = None, *, is_verbose: 
         print_stderr(line)
 
 
-def warn_about_networks(answer: Answer) -> None:
+def warn_about_networks(answer: WithoutNetwork) -> None:
     from gary.cli.networks.network_output import network_warnings
 
     for line in network_warnings(answer):
@@ -111,25 +114,25 @@ def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
         raise
 
 
-def wait_for_replication(client: Client, answer: Answer, timeout_s: float) -> None:
+def wait_for_replication(client: Client, answer: DeployReply, timeout_s: float) -> None:
     from gary.cli.images.copies_wait import wait_for_copies
 
-    if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
-        with explain_ctrl_c("interrupted; the deploy continues in the cluster", str(answer.get("name"))):
+    if answer.get("has_large_files") or any(image["origin"] != "public" for image in answer.get("images", ())):
+        with explain_ctrl_c("interrupted; the deploy continues in the cluster", answer["name"]):
             wait_for_copies(client, answer, timeout_s)
 
 
 def wait_and_report(
-    client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
+    client: Client, answer: DeployReply, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
 ) -> None:
     from gary.cli.deploy.deploy_wait import wait_until_converged
     from gary.cli.replication.first_copies import copy_warnings
     from gary.cli.status.problems_output import replica_warnings
 
-    started, name = time.monotonic(), str(answer.get("name"))
+    started, name = time.monotonic(), answer["name"]
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
         status = wait_until_converged(
-            client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
+            client, name, answer["generation"], timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
         )
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
     warn_about_networks(status)
@@ -138,12 +141,12 @@ def wait_and_report(
     if "host_loss" in answer:  # The plan cannot know the volumes of an image that has not run yet.
         from gary.core.client.image_volumes import anonymous_data_warning
 
-        planned = {row.get("service") for row in answer["host_loss"]}
+        planned = {row["service"] for row in answer["host_loss"]}
         for service in (each for each in status.get("bound_by_anonymous_volumes", ()) if each not in planned):
             print_stderr(f"warning: {anonymous_data_warning(service)}")
-    healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
-    completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
-    scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))
+    healthy = sum(service["healthy"] for service in status["services"])
+    completed = sum(slot.get("job") == "completed" for slot in status["slots"])
+    scheduled = sum(slot["reason_code"] == ReasonCode.SCHEDULED for slot in status["slots"])
     counts = f"{healthy - completed - scheduled} healthy" + (f", {completed} completed" if completed else "")
     counts += f", {scheduled} scheduled" if scheduled else ""
     if not as_json:
@@ -151,11 +154,11 @@ def wait_and_report(
         print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
 
 
-def published_lines(client: Client, app: str, status: Answer) -> list[str]:
+def published_lines(client: Client, app: str, status: StatusReply) -> list[str]:
     """Return where clients reach the published ports."""
     from gary.cli.deploy.progress_output import address_lines
 
-    has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
+    has_ports = any(slot["ports"] for slot in status["slots"])
     try:
         found = client.call(ops.ENDPOINTS, app=app) if has_ports else None
     except (CommandError, AgentUnreachable) as error:
@@ -165,10 +168,9 @@ def published_lines(client: Client, app: str, status: Answer) -> list[str]:
     return address_lines(status, found)
 
 
-def wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
+def wait_for_upgrade(answer: DeployReply, *, detach: bool) -> None:
     """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
-    nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
-    name = answer.get("name")
+    name, nodes, needs = answer["name"], ", ".join(answer["waits_for"]), ", ".join(answer["needs"])
     message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
     if not detach:
         status = shell_command("gary status {}", name)

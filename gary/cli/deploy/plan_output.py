@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.cli.connection.client import Answer
-from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import ChangeRow, DeployReply, HostLossRow
 
 _HOST_LOSS: Final = {
     "fails_over": "restarts on another host, from a copy of what it has written to disk",
@@ -25,48 +25,45 @@ _LACKS: Final = {
 }
 
 
-def change_lines(answer: Answer) -> list[str]:
+def change_lines(changes: Sequence[ChangeRow]) -> list[str]:
     """Return a line for each service that a deploy adds (``+``), removes (``-``) or changes (``~``)."""
     signs = {"add": "+", "remove": "-"}
     lines = []
-    for row in rows_of(answer, "changes"):
-        action = cell(row.get("action"))
-        if action != "keep":
-            # A change without a service applies to the whole application.
-            prefix = f"{cell(row['service'])}: " if row.get("service") else ""
-            lines.append(f"{signs.get(action, '~')} {prefix}{cell(row.get('detail') or action)}")
+    for row in changes:
+        if (action := row["action"]) != "keep":
+            prefix = f"{row['service']}: " if row["service"] else ""
+            lines.append(f"{signs.get(action, '~')} {prefix}{row['detail'] or action}")
     return lines
 
 
-def host_loss_lines(answer: Answer) -> list[str]:
+def host_loss_lines(answer: DeployReply) -> list[str]:
     """Return what happens to data and addresses if a host is lost, with one line for each outcome."""
     names: dict[str, list[str]] = {}
     for outcome in _HOST_LOSS:
-        for row in (row for row in rows_of(answer, "host_loss") if row.get("outcome") == outcome):
-            text = cell(row.get("now")) or _LACKS.get(cell(row.get("lacks")), _HOST_LOSS[outcome])
-            names.setdefault(text, []).append(cell(row.get("service")))
+        for row in (row for row in answer.get("host_loss", ()) if row["outcome"] == outcome):
+            text = row.get("now") or _LACKS.get(row.get("lacks", ""), _HOST_LOSS[outcome])
+            names.setdefault(text, []).append(row["service"])
     lines = [f"  {', '.join(each)}: {text}" for text, each in names.items()]
     if _HOST_LOSS["fails_over"] in names:
         lines.append("  not checked: zones, and the capacity that other applications need; see 'gary what-if'")
-    if services := list(as_strings(answer.get("address_changes"))):
+    if services := answer.get("address_changes"):
         lines.append(f"  {address_change(services)}")
     return ["if a node is lost:", *lines] if lines else []
 
 
-def without_known_outcomes(answer: Answer) -> Answer:
+def without_known_outcomes(answer: DeployReply) -> DeployReply:
     """Leave out what an earlier deploy has already said about the loss of a host, unless it is a risk to data."""
-    before = as_mapping(answer.get("before"))
-    safe, changing = set(as_strings(before.get("fails_over"))), set(as_strings(before.get("address_changes")))
+    if (before := answer.get("before")) is None:
+        return answer
 
-    def is_known(row: Answer) -> bool:
-        return (
-            row.get("service") in safe and row.get("outcome") == "fails_over" and not (row.get("now") or "lacks" in row)
-        )
+    def is_known(row: HostLossRow) -> bool:
+        is_safe = row["outcome"] == "fails_over" and not (row.get("now") or "lacks" in row)
+        return is_safe and row["service"] in before["fails_over"]
 
     return {
         **answer,
-        "host_loss": [row for row in rows_of(answer, "host_loss") if not is_known(row)],
-        "address_changes": [name for name in as_strings(answer.get("address_changes")) if name not in changing],
+        "host_loss": [row for row in answer["host_loss"] if not is_known(row)],
+        "address_changes": [name for name in answer["address_changes"] if name not in before["address_changes"]],
     }
 
 
@@ -74,11 +71,11 @@ def address_change(services: Sequence[str]) -> str:
     return f"{', '.join(services)}: clients must use another address; to keep one, add 'address: IP' to x-gary"
 
 
-def failover_warnings(answer: Answer) -> list[str]:
-    lowered = ", ".join(as_strings(answer.get("stops_failing_over")))
+def failover_warnings(answer: DeployReply) -> list[str]:
+    lowered = ", ".join(answer.get("stops_failing_over", ()))
     return [f"with this change, {lowered} will no longer fail over if a node is lost"] if lowered else []
 
 
-def warning_lines(answer: Answer) -> list[str]:
+def warning_lines(answer: DeployReply) -> list[str]:
     """Return the agent's warnings about a deploy, such as replicas that do not fit on any node."""
-    return [f"warning: {warning}" for warning in (*failover_warnings(answer), *as_strings(answer.get("warnings")))]
+    return [f"warning: {warning}" for warning in (*failover_warnings(answer), *answer["warnings"])]

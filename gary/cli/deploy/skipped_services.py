@@ -23,7 +23,7 @@ def check_none_is_deployed(application: Application, agent: Client) -> None:
             raise
         return
     active = {slot["service"] for slot in status["slots"] if slot.get("job") != "completed"}
-    active -= {service["name"] for service in status["services"] if service.get("stopped")}
+    active -= {service["name"] for service in status["services"] if service["stopped"]}
     if names := sorted(application.skipped & active):
         stop = shell_command("gary stop {}", [f"{app}/{name}" for name in names])
         message = f"cannot deploy {app}: that would remove {', '.join(names)}, whose profile is not active"

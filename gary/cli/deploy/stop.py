@@ -1,11 +1,11 @@
 """``gary stop`` and ``gary start``: stop services and start them again with the same replica counts."""
 
 import time
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client, brief_status
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.deploy.deploy_steps import (
     WAIT_TIMEOUT_S,
     Detach,
@@ -22,6 +22,10 @@ from gary.model.identity import is_one_off_name
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.status import StatusReply
 
 POLL_INTERVAL_S = 0.2
 Targets = Annotated[
@@ -51,8 +55,8 @@ def stop(
     if detach:
         return
     with progress_message("waiting for the containers to stop"), explain_ctrl_c("interrupted; they still stop", app):
-        status = _wait_until_stopped(agent, app, services, answer, timeout_s)
-    if down := sorted({str(row.get("name")) for row in status.get("members", ()) if row.get("status") == "down"}):
+        status = _wait_until_stopped(agent, app, services, answer["generation"], timeout_s)
+    if down := sorted({row["name"] for row in status["members"] if row["status"] == "down"}):
         print_stderr(f"warning: cannot reach {', '.join(down)}; containers there stop when the node returns")
     if not as_json:
         print_stdout(f"stopped {', '.join(f'{app}/{service}' for service in services) or app}")
@@ -86,11 +90,11 @@ def _stop_one_off(agent: Client, targets: list[str], timeout_s: float, as_json: 
     if targets[1:] or index or not name or not is_one_off_name(name):
         return False
     app = app.lower()
-    if any(row.get("name") == name for row in brief_status(agent, app).get("services", ())):
+    if any(row["name"] == name for row in brief_status(agent, app)["services"]):
         return False
     answer, deadline = agent.call(ops.END_RUN, app=app, name=name), time.monotonic() + timeout_s
     with progress_message("waiting for the container to stop"):
-        while timeout_s and any(row.get("name") == name for row in brief_status(agent, app).get("one_offs", ())):
+        while timeout_s and any(row["name"] == name for row in brief_status(agent, app)["one_offs"]):
             if time.monotonic() >= deadline:
                 raise NotConverged(f"{app}: {name} did not stop within {timeout_s:g} s.", "See: gary status")
             time.sleep(POLL_INTERVAL_S)
@@ -99,8 +103,8 @@ def _stop_one_off(agent: Client, targets: list[str], timeout_s: float, as_json: 
 
 
 def _change(
-    agent: Client, operation: Operation, targets: list[str], as_json: bool, **more: bool
-) -> tuple[str, list[str], Answer]:
+    agent: Client, operation: "Operation[DeployReply]", targets: list[str], as_json: bool, **more: bool
+) -> tuple[str, list[str], "DeployReply"]:
     parts = [split_source(target) for target in targets]
     app = parts[0][0].lower()
     if any(index is not None for _, _, index in parts):
@@ -114,15 +118,17 @@ def _change(
     return app, services, answer
 
 
-def _wait_until_stopped(agent: Client, app: str, services: list[str], answer: Answer, timeout_s: float) -> Answer:
+def _wait_until_stopped(
+    agent: Client, app: str, services: list[str], generation: int, timeout_s: float
+) -> "StatusReply":
     """Return the status once no reachable node has a container of ``services``; of any service, if that is empty."""
     deadline, hint = time.monotonic() + timeout_s, f"See: {shell_command('gary status {}', app)}"
     while True:
         status = brief_status(agent, app)
-        rows = [row for row in status.get("services", ()) if not services or row.get("name") in services]
-        if status.get("generation", 0) >= answer.get("generation", 0) and not all(row.get("stopped") for row in rows):
+        rows = [row for row in status["services"] if not services or row["name"] in services]
+        if status["generation"] >= generation and not all(row["stopped"] for row in rows):
             raise NotConverged(f"{app}: a later change has started the services again.", hint)
-        left = [str(row.get("name")) for row in rows if row.get("containers") or not row.get("stopped")]
+        left = [row["name"] for row in rows if row["containers"] or not row["stopped"]]
         if not left:
             return status
         if time.monotonic() >= deadline:

@@ -12,15 +12,17 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gary.cli.connection.client import Answer
 from gary.compose import Application
 from gary.spec import Mount, MountType, Service
 from gary.spec.files import shown_path
 from gary.spec.host_data import is_within
 from gary.spec.replication_defaults import replicates_by_default
 from gary.transfer.images.image_identity import source_of
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
 _CONFIG_BYTES_MAX: Final = 1 << 20
 _MOSQUITTO_CONFIG: Final = "/mosquitto/config/mosquitto.conf"
@@ -182,6 +184,5 @@ def unsaved_data_warnings(application: Application) -> Iterator[str]:
             yield f"{service.name} {advice}"
 
 
-def with_unsaved_data_warnings(answer: Answer, application: Application) -> Answer:
-    warnings = list(unsaved_data_warnings(application))
-    return {**answer, "warnings": [*answer.get("warnings", ()), *warnings]} if warnings else answer
+def with_unsaved_data_warnings(answer: DeployReply, application: Application) -> DeployReply:
+    return {**answer, "warnings": [*answer["warnings"], *unsaved_data_warnings(application)]}

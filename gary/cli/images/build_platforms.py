@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer
 from gary.cli.images.build_plans import build_error
 from gary.compose import Build
 from gary.core.deployments.scheduling.placement import unmet_constraint
@@ -12,14 +12,19 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.host.resources import AvailableResources
 from gary.spec import Spec
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow
 
-def platforms(build: Build, spec: Spec, nodes: Sequence[Answer]) -> list[str]:
+
+def platforms(build: Build, spec: Spec, nodes: Sequence[NodeRow | ExpelledNode]) -> list[str]:
     """Return the platforms to build an image for: those of the nodes that may run it. The list is empty if unknown.
 
     Raises ``BadInput`` if no node can run any of the platforms that the Compose file specifies.
     """
     candidates = [
-        _node_resources(node) for node in nodes if node.get("platform") and node.get("status") in ("alive", "suspect")
+        _node_resources(node)
+        for node in nodes
+        if "platform" in node and node["platform"] and node["status"] in ("alive", "suspect")
     ]
     users = [service for service in spec.services if service.image == build.image]
     candidates = [
@@ -37,7 +42,7 @@ def platforms(build: Build, spec: Spec, nodes: Sequence[Answer]) -> list[str]:
     return [name for name in usable if any(Capabilities(native).runs(name) for native in node_platforms)] or usable
 
 
-def _node_resources(node: Answer) -> AvailableResources:
-    labels = tuple(node.get("engine_labels", {}).items())
-    abilities = Capabilities(node["platform"], emulates=tuple(node.get("emulates", ())), labels=labels)
-    return AvailableResources(node.get("node", ""), node.get("name", ""), node.get("labels", {}), abilities=abilities)
+def _node_resources(node: NodeRow) -> AvailableResources:
+    labels = tuple(node["engine_labels"].items())
+    abilities = Capabilities(node["platform"], emulates=tuple(node["emulates"]), labels=labels)
+    return AvailableResources(node["node"], node["name"], node["labels"], abilities=abilities)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_wait import (
     POLL_INTERVAL_S,
     STALL_TIMEOUT_S,
@@ -20,10 +21,13 @@ from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr
 from gary.model.errors import GaryError
 from gary.text.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+
 
 def wait_for_copies(
     client: Client,
-    deployed: Answer,
+    deployed: DeployReply,
     timeout_s: float,
     *,
     clock: Callable[[], float] = time.monotonic,
@@ -34,23 +38,19 @@ def wait_for_copies(
     ``deployed`` is the agent's response to the deploy. Raises ``NotConverged`` with the reasons after ``timeout_s``, or
     earlier if copying makes no progress.
     """
-    app, started = str(deployed.get("name")), clock()
-    watch = DeployWatch(deployed.get("generation"), timeout_s, started, deployed.get("stamp"))
+    app, started = deployed["name"], clock()
+    watch = DeployWatch(deployed["generation"], timeout_s, started, deployed.get("stamp"))
     printed: list[str] = []
-    stored: list[object] = []
+    stored: list[int] = []
     progressed_at = started
     while True:
         status = status_or_error(client, app)
         if not isinstance(status, GaryError):
             lacking = under_replicated(status)
-            if not lacking and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
+            if not lacking and (watch.is_awaited(status) or watch.is_later(status["generation"])):
                 return
             lines = list(map(replication_line, lacking))
-            if (
-                lines != printed
-                or transferred_bytes(status) != stored
-                or not all(image.get("reason") for image in lacking)
-            ):
+            if lines != printed or transferred_bytes(status) != stored or not all(image["reason"] for image in lacking):
                 progressed_at, stored = clock(), transferred_bytes(status)
             if clock() - started >= PROGRESS_DELAY_S:
                 for line in (line for line in lines if line not in printed):

@@ -79,7 +79,7 @@ def _run_builds(
     with progress_message("checking the build contexts"):
         build_contexts.check(due)
     building.check_tool(due, docker)
-    nodes = agent.call(ops.NODES).get("nodes", ())
+    nodes = agent.call(ops.NODES)["nodes"]
     wanted = {build: build_platforms.platforms(build, spec, nodes) for build in due}
     if not dry_run:
         return building.build_all(wanted, spec, docker, is_verbose=is_verbose)
@@ -105,7 +105,7 @@ def _check_built_before(application: Application, local_images: Container[str], 
 
 def _images_of(app: str, agent: Client) -> list[str]:
     try:
-        return [service.get("image") for service in brief_status(agent, app).get("services", ())]
+        return [service["image"] for service in brief_status(agent, app)["services"]]
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise

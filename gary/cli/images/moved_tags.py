@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import ask_yes_or_no, is_interactive, print_stderr
 from gary.compose import Application
@@ -14,6 +14,10 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import normalized_name
 from gary.spec import PullPolicy, Spec
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.images import MovedTag
 
 
 def images_to_keep(spec: Spec, services: Iterable[str]) -> dict[str, RunningImage | None]:
@@ -27,13 +31,13 @@ def images_to_keep(spec: Spec, services: Iterable[str]) -> dict[str, RunningImag
 
 
 def deploy_checking_tags(
-    deploy: Callable[[LocalArtifacts], Answer],
+    deploy: Callable[[LocalArtifacts], DeployReply],
     application: Application,
     artifacts: LocalArtifacts,
     *,
     dry_run: bool,
     yes: bool,
-) -> Answer:
+) -> DeployReply:
     """Call ``deploy`` once the user has chosen the image for each moved tag. Raises ``CommandError`` if nobody can.
 
     ``--yes`` and ``pull_policy: always`` choose the new image. To ask, the deploy ends before it has changed anything,
@@ -57,11 +61,11 @@ def deploy_checking_tags(
     answer = {**answer, "moved_tags": [row for row in answer["moved_tags"] if row["service"] in pulled]}
     if dry_run and (moved := [row for row in answer["moved_tags"] if row["service"] in undecided]):
         warning = f"the deploy will ask, or refuse without a terminal: {_cause(moved)}; {_choices(moved)}"
-        return {**answer, "warnings": [warning, *answer.get("warnings", ())]}
+        return {**answer, "warnings": [warning, *answer["warnings"]]}
     return answer
 
 
-def _ask(moved: Sequence[Answer], artifacts: LocalArtifacts) -> LocalArtifacts:
+def _ask(moved: Sequence[MovedTag], artifacts: LocalArtifacts) -> LocalArtifacts:
     kept = dict(artifacts.kept)
     for rows in _by_image(moved):
         print_stderr(f"{_cause(rows)}; {_choices(rows)}")
@@ -71,16 +75,16 @@ def _ask(moved: Sequence[Answer], artifacts: LocalArtifacts) -> LocalArtifacts:
     return replace(artifacts, kept=kept, unconfirmed=artifacts.unconfirmed.difference(_services(moved)))
 
 
-def _by_image(moved: Sequence[Answer]) -> list[list[Answer]]:
+def _by_image(moved: Sequence[MovedTag]) -> list[list[MovedTag]]:
     """Services with the same image get one question, because they often share their data."""
     return [[row for row in moved if row["image"] == image] for image in sorted({row["image"] for row in moved})]
 
 
-def _services(rows: Sequence[Answer]) -> list[str]:
+def _services(rows: Sequence[MovedTag]) -> list[str]:
     return [row["service"] for row in rows]
 
 
-def _cause(moved: Sequence[Answer]) -> str:
+def _cause(moved: Sequence[MovedTag]) -> str:
     return "; ".join(
         f"the tag {rows[0]['image']} has moved to another image ({rows[0]['to']}), which may be unable to open the "
         f"data of {', '.join(_services(rows))}"
@@ -88,7 +92,7 @@ def _cause(moved: Sequence[Answer]) -> str:
     )
 
 
-def _choices(moved: Sequence[Answer]) -> str:
+def _choices(moved: Sequence[MovedTag]) -> str:
     flags = " ".join(shell_command("--keep-image {}", service) for service in _services(moved))
     settings = dict.fromkeys(map(_keeping_setting, moved))
     return (
@@ -97,7 +101,7 @@ def _choices(moved: Sequence[Answer]) -> str:
     )
 
 
-def _keeping_setting(row: Answer) -> str:
+def _keeping_setting(row: MovedTag) -> str:
     """``pull_policy: missing`` does not keep the old image once this machine has pulled the new one."""
     if row["pull_policy_keeps"]:
         return "'pull_policy: missing'"

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from importlib.resources import files
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Yes, client
 from gary.cli.subcommands import subcommand
@@ -19,6 +19,9 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.host_and_port import split_address
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.nodes import NodeRow
 
 _FORWARDERS_IN_LARGE_CLUSTER = 64
 """A global service cannot have more than twice as many hosts."""
@@ -65,7 +68,7 @@ def https(
         print_document(_compose_file(address))
         return
     agent = client(context)
-    nodes = [row for row in agent.call(ops.NODES)["nodes"] if row["status"] == "alive"]
+    nodes = [row for row in agent.call(ops.NODES)["nodes"] if "address" in row and row["status"] == "alive"]
     _confirm_address(agent, address, is_confirmed=dry_run or yes)
     context.meta[deploy.RETRY_ADVICE] = f"To retry, remove the cause and run: {_command(address)}"
     with tempfile.TemporaryDirectory() as directory:
@@ -86,7 +89,7 @@ def _command(address: str | None) -> str:
 def _confirm_address(agent: Client, address: str | None, *, is_confirmed: bool) -> None:
     """Ask if the deployed proxy accepts its clients elsewhere than at ``address``. Raises ``CommandError``."""
     try:
-        present = [row["address"] for row in agent.call(ops.STATUS, app="edge").get("addresses", ())]
+        present = [row["address"] for row in agent.call(ops.STATUS, app="edge")["addresses"]]
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise
@@ -117,7 +120,7 @@ def _compose_file(address: str | None, nodes: int = 1) -> str:
     return files(__package__).joinpath("https.yaml").read_text().replace("PLACEMENT", placement)
 
 
-def _print_records(nodes: Sequence[Answer], address: str | None) -> None:
+def _print_records(nodes: Sequence["NodeRow"], address: str | None) -> None:
     if address is None:
         places = [(split_address(row["address"])[0], f"  ({row['name']})") for row in nodes]
         outcome = (

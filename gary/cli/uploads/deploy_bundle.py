@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Answer, Client
+from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
@@ -23,6 +24,9 @@ from gary.spec.host_data import UNKNOWN
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
+
 
 @dataclass(frozen=True, slots=True)
 class DeployBundle:
@@ -37,7 +41,7 @@ class DeployBundle:
     notes: Mapping[str, list[str]] = field(default_factory=dict)
     users: Mapping[str, Collection[str]] = field(default_factory=dict)
 
-    def with_notes(self, answer: Answer) -> Answer:
+    def with_notes(self, answer: DeployReply) -> DeployReply:
         """Return the agent's response to a deploy with this bundle's notes added.
 
         Notes are omitted for paths that the cluster mounts from the hosts instead of from an upload.
@@ -45,9 +49,9 @@ class DeployBundle:
         answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
         notes = [note for path in paths for note in self._notes_about(path)]
-        return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer
+        return {**answer, "notes": [*notes, *answer["notes"]]}
 
-    def without_known_notes(self, answer: Answer) -> Answer:
+    def without_known_notes(self, answer: DeployReply) -> DeployReply:
         """Leave out the notes about the paths that only services with unchanged mounts use."""
         known = {
             note
@@ -55,7 +59,7 @@ class DeployBundle:
             if set(names).isdisjoint(answer["with_new_mounts"])
             for note in self._notes_about(path)
         }
-        return {**answer, "notes": [note for note in answer.get("notes", ()) if note not in known]}
+        return {**answer, "notes": [note for note in answer["notes"] if note not in known]}
 
     def _notes_about(self, path: str) -> list[str]:
         return [f"{shown_path(path)} {note}" if path else note for note in self.notes.get(path, ())]
@@ -74,7 +78,7 @@ def create_bundle(
     if not _relative_mounts(spec):
         return DeployBundle(*artifacts.embed_small_files(spec), notes)
 
-    def planned(draft: Spec) -> Answer:
+    def planned(draft: Spec) -> DeployReply:
         return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(draft), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
@@ -107,7 +111,7 @@ def with_host_paths(application: Application) -> Spec:
     return revised(application.spec, plain)
 
 
-def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], Answer]) -> Spec:
+def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], DeployReply]) -> Spec:
     """Return ``spec`` with archives of the relative bind mounts that must be uploaded.
 
     ``planned`` runs a dry run, which reports the paths that the cluster does not need. Those paths cause no error, and

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from gary.core.client.shared_access import SharedCredential
     from gary.protocol.operations import Item, Reply
     from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.routing import Location
 
 HELLO_WAIT_S = 3.0
 COMMAND_TIMEOUT_S = 30.0
@@ -80,7 +81,7 @@ class Signer:
 
     def send_to_any(
         self,
-        found: Mapping[str, Any],
+        found: Location,
         operation: Operation[Reply, Item],
         deployment: str,
         name: str,
@@ -228,7 +229,7 @@ def _fits_shared(operation: Operation, name: str, arguments: Mapping[str, Any]) 
     return _is_secret(name) or Trait.ON_NETWORKS in operation.traits or creates_network
 
 
-def _recipients(found: Mapping[str, Any]) -> list[Recipient]:
+def _recipients(found: Location) -> list[Recipient]:
     """Parse the nodes that an agent lists as holding a deployment. Skip any whose key does not match its id."""
     from gary.core.access.trust.keys import node_id_of
 

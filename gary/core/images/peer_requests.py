@@ -8,17 +8,21 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.images.artifacts import copy_candidates
 from gary.core.images.node_interface import ContentNode
-from gary.core.tasks import Future, Item
+from gary.core.tasks import Future
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.transfer.base import Source, Ticket
 from gossip import Member
+
+if TYPE_CHECKING:
+    from gary.protocol.operations import Reply
+    from gary.protocol.replies.images import ContentHoldingsReply, ContentTicketReply, TicketFields
 
 HOLDINGS_WAIT_S = 2.5
 TICKET_WAIT_S = 6.0
@@ -67,7 +71,7 @@ class PeerRequests:
         nodes, asked = self.to_ask(), {"keys": keys, "recount": True} if recount else {"keys": keys}
         answers: dict[NodeId, Holdings] = {}
 
-        def answered(node: NodeId, response: Mapping[str, Any]) -> None:
+        def answered(node: NodeId, response: ContentHoldingsReply) -> None:
             answers[node] = {key: Holding(response[key]) for key in keys if response.get(key) in tuple(Holding)}
             heard(answers, len(answers) == len(nodes))
 
@@ -89,7 +93,7 @@ class PeerRequests:
         """
         name = self._node.cluster.display_name(node)
 
-        def answered(response: Mapping[str, Any]) -> None:
+        def answered(response: ContentTicketReply) -> None:
             source, after = source_in(response, self._node.swim.member(node), name), response.get("after")
             if source is None or not isinstance(after, str):
                 failed(f"{name} did not return a valid download ticket")
@@ -101,16 +105,16 @@ class PeerRequests:
         request = self._ask(node, ops.CONTENT_TICKET, {"key": key}, TICKET_WAIT_S)
         request.then(answered, lambda reason: failed(f"{name}: {reason}"))
 
-    def _ask(self, node: NodeId, operation: Operation, arguments: Mapping[str, Any], wait_s: float) -> Future[Item]:
+    def _ask(
+        self, node: NodeId, operation: Operation[Reply], arguments: Mapping[str, Any], wait_s: float
+    ) -> Future[Reply]:
         here, arguments = self._node, {"deployment": self._deployment.id, **arguments}
         return here.tasks.call(node, operation, arguments, wait_s * max(1.0, here.pace))
 
 
-def source_in(response: Mapping[str, Any], member: Member | None, name: str) -> Source | None:
+def source_in(response: TicketFields, member: Member | None, name: str) -> Source | None:
     """Return the download source in the response of ``member`` to a request for a ticket, or None if it is invalid."""
-    match response:
-        case {"port": int(port), "certificate": str(certificate), "secret": str(secret)} if (
-            member is not None and 0 < port <= _PORT_MAX
-        ):
+    match response.get("port"), response.get("certificate"), response.get("secret"):
+        case int(port), str(certificate), str(secret) if member is not None and 0 < port <= _PORT_MAX:
             return Source(name, member.address.rpartition(":")[0].strip("[]"), Ticket(port, certificate, secret))
     return None
