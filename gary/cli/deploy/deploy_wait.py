@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from gary.cli.connection.client import Client, brief_status
 from gary.cli.containers import failed_container_logs
@@ -67,9 +67,9 @@ class DeployWatch:
     tells them apart if the agent provides one.
     """
 
-    def __init__(self, generation: Any, timeout_s: float, now: float, stamp: str | None = None) -> None:
+    def __init__(self, generation: int, timeout_s: float, now: float, stamp: str | None = None) -> None:
         self._stamp = stamp
-        self._generation: int = generation
+        self._generation = generation
         self._deadline = now + timeout_s
         self._snapshot: object = None
         self.unchanged_since = now
@@ -117,7 +117,7 @@ def _snapshot(status: StatusReply) -> object:
     return slots, transferred_bytes(status)
 
 
-def transferred_bytes(status: StatusReply) -> list[Any]:
+def transferred_bytes(status: StatusReply) -> list[int]:
     """Return the bytes stored so far of each image and large file. The result changes while transfers make progress."""
     return [row["stored_bytes"] for row in (*status["images"], *status["large_files"])]
 
@@ -208,7 +208,7 @@ class ProgressTable:
 def wait_until_converged(
     client: Client,
     app: str,
-    generation: Any,
+    generation: int,
     timeout_s: float,
     *,
     stamp: str | None = None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.text import Text
@@ -62,7 +62,7 @@ def url_lines(status: StatusReply) -> list[str]:
     return [f"{row['service']} at https://{row['domain']}" for row in status["domains"]]
 
 
-def address_lines(status: Any, endpoints: EndpointsReply | None) -> list[str]:
+def address_lines(status: StatusReply, endpoints: EndpointsReply | None) -> list[str]:
     """Return lines with the hosts and ports at which an application's published ports can be reached.
 
     A port that has a floating address is shown only at that address.

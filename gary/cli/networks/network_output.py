@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
@@ -10,7 +10,7 @@ from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.status import PsReply, SharedNetwork, StatusReply
+    from gary.protocol.replies.status import PsReply, SharedNetwork, StatusReply, WithoutNetwork
 
 
 def shared_networks_table(answer: PsReply) -> RenderableType:
@@ -45,7 +45,7 @@ def application_networks_table(answer: StatusReply) -> RenderableType:
     return table
 
 
-def network_warnings(answer: Any) -> list[str]:
+def network_warnings(answer: WithoutNetwork) -> list[str]:
     """Return a warning if some of a deployment's hosts have no private networking, or else an empty list."""
     hosts = answer["without_network"]
     if not hosts:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.status.what_if_facts import (
@@ -80,7 +80,7 @@ def _phrase(worst: Prediction) -> str:
     return "moves" if worst.outcome is Outcome.MOVES else f"{service_of(worst.slot)} {HEADINGS[worst.outcome]}"
 
 
-def with_present_outcomes(call: Call, answer: Any) -> DeployReply:
+def with_present_outcomes(call: Call, answer: DeployReply) -> DeployReply:
     """Check a finished deploy's ``host_loss`` against the copies and voters. A row gets ``now`` if it is worse off."""
     planned = {row["service"] for row in answer.get("host_loss", ()) if row["outcome"] == "fails_over"}
     try:
@@ -96,8 +96,7 @@ def with_present_outcomes(call: Call, answer: Any) -> DeployReply:
         else row
         for row in answer.get("host_loss", ())
     ]
-    plan: DeployReply = answer
-    return {**plan, "host_loss": checked}
+    return {**answer, "host_loss": checked}
 
 
 def _shortfall(row: ReplicaLoss) -> str:

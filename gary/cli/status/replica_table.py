@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.text import Text
@@ -66,7 +66,7 @@ def slot_line(slot: SlotRow) -> str:
     return f"{slot['slot']} {slot['state']}" + (f" on {node}" if node else "") + old + reason
 
 
-def problem_lines(answer: Any) -> list[str]:
+def problem_lines(answer: StatusReply) -> list[str]:
     """Return lines that list the replicas that are not healthy or not updated, with the reasons.
 
     Replicas with the same state and reason share a line.

@@ -14,10 +14,7 @@ from gary.core.deployments.scheduling.assignment import (
     wanted_slots,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import (
-    is_completed_and_unassigned,
-    is_left_over,
-)
+from gary.core.deployments.status.problems import is_completed_and_unassigned, is_left_over
 from gary.model.identity import service_of
 from gary.model.reasons import ReasonCode
 

@@ -9,9 +9,7 @@ from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_services import attached_applications
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import (
-    Naming,
-)
+from gary.core.deployments.status.problems import Naming
 from gary.spec import DEFAULT_NETWORK
 from gary.spec.external import PREFIX
 

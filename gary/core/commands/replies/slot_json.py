@@ -10,16 +10,9 @@ from gary import spec as specs
 from gary.core.commands.replies import job_json
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_slots
-from gary.core.deployments.scheduling.assignment import (
-    SlotAssignment,
-)
+from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import (
-    Naming,
-    is_completed_and_unassigned,
-    is_left_over,
-    start_advice,
-)
+from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
 from gary.core.deployments.volumes.data_mounts import uncopied_data
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model import frozen_text

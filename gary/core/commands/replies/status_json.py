@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING
 from gary import spec as specs
 from gary.core.commands.replies import job_json, update_json
 from gary.core.commands.replies.address_json import address_rows
-from gary.core.commands.replies.shared_resource_json import attached_containers as attached_containers
 from gary.core.commands.replies.shared_resource_json import network
-from gary.core.commands.replies.shared_resource_json import users as users
 from gary.core.commands.replies.slot_json import limit_unassigned, missing, slot_rows
 from gary.core.deployments.documents.state import MemberRole, State
 from gary.core.deployments.scheduling.assignment import (
@@ -26,10 +24,7 @@ from gary.core.deployments.scheduling.assignment import (
     wanted_slots,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import (
-    Naming,
-    is_completed_and_unassigned,
-)
+from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned
 from gary.core.deployments.volumes.data_places import all_copies, data_names, services_with_anonymous_data, stored_data
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import Generation, NodeId, service_of
@@ -148,7 +143,7 @@ def status(
 
 def stamp(generation: Generation) -> str:
     """Return a unique ID for a generation (deploy), since two concurrent deploys can get the same number."""
-    return f"{generation.clock}-{generation.author}"
+    return f"{generation.clock}-{generation.author}"  # The instance ID is omitted: it is secret.
 
 
 def claim_commands(state: State) -> set[str]:

@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.status.report_json import UNKNOWN
 from gary.core.deployments.documents.state import PromiseState, State
-from gary.core.deployments.status.problems import (
-    Naming,
-)
+from gary.core.deployments.status.problems import Naming
 from gary.model.identity import NodeId
 
 if TYPE_CHECKING:

@@ -9,9 +9,7 @@ from gary.core.commands.replies import update_json
 from gary.core.commands.replies.replica_addresses import port_rows
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.core.deployments.scheduling.assignment import (
-    is_believed_healthy,
-)
+from gary.core.deployments.scheduling.assignment import is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import Slot
 from gary.runtime.base import Container

@@ -16,10 +16,7 @@ from gary.core.deployments.scheduling.assignment import (
     wanted_slots,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import (
-    Naming,
-    is_completed_and_unassigned,
-)
+from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned
 from gary.model.identity import Slot
 from gary.spec.stops import is_stopped
 
