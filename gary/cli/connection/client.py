@@ -15,8 +15,9 @@ import stat
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from gary.cli.access.key_file import load_key
@@ -24,6 +25,7 @@ from gary.cli.connection.http_response import HttpResponse
 from gary.cli.connection.socket_reader import SocketReader
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.config import SHARED_SOCKET, SOCKET_NAME
+from gary.core.client.local_agent import reply_in
 from gary.core.client.operator import Operator
 from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.protocol import operations as ops
@@ -45,8 +47,6 @@ ITEMS_KEPT = 256
 MISREADINGS = (LookupError, TypeError, AttributeError, ValueError)
 """What code raises if a field of a response is missing or has another type."""
 
-Answer = Mapping[str, Any]
-"""A JSON response from an agent. An agent of another version may omit fields."""
 T = TypeVar("T")
 R = TypeVar("R")
 
@@ -87,31 +87,17 @@ class Client:
     def require_one_host(self) -> None:
         """Raise ``BadInput`` if the user has not said which host "this node" is."""
 
-    @overload
-    def call(self, operation: Operation[dict[str, Any]], **arguments: Any) -> Answer: ...
-    @overload
-    def call(self, operation: Operation[R], **arguments: Any) -> R: ...
-    def call(self, operation: Operation, **arguments: Any) -> Any:
+    def call(self, operation: Operation[R], **arguments: Any) -> R:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
-        answer: Any = {}
-        for item in self.stream(operation, **arguments):
-            answer = item
-        return answer
+        return reply_in(operation, chain([{}], self.stream(operation, **arguments)))
 
-    @overload
-    def stream(self, operation: Operation[dict[str, Any], dict[str, Any]], **arguments: Any) -> Iterator[Answer]: ...
-    @overload
-    def stream(self, operation: Operation[R, T], **arguments: Any) -> Iterator[R | T | Gap]: ...
-    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Any]:
+    def stream(self, operation: Operation[R, T], **arguments: Any) -> Iterator[R | T | Gap]:
         """Run an API operation and yield the items of its response as they arrive. An error item is raised.
 
         An operation on a deployment is routed to a node that stores the deployment.
         """
-        return self._command(operation, arguments)
-
-    def _command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Any]:
         _check_utf8(arguments)
-        return (self._noted(operation, arguments, dict(item)) for item in self._operator.command(operation, arguments))
+        return (self._noted(operation, arguments, item) for item in self._operator.command(operation, arguments))
 
     def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> DeployReply:
         """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
@@ -123,15 +109,7 @@ class Client:
         _check_utf8(spec)
         return self._operator.prepare_run(service, spec, artifacts)
 
-    @overload
-    def use_backups(
-        self, operation: Operation[dict[str, Any], dict[str, Any]], app: str, arguments: Mapping[str, Any]
-    ) -> Iterator[Answer]: ...
-    @overload
-    def use_backups(
-        self, operation: Operation[R, T], app: str, arguments: Mapping[str, Any]
-    ) -> Iterator[R | T | Gap]: ...
-    def use_backups(self, operation: Operation, app: str, arguments: Mapping[str, Any]) -> Iterator[Any]:
+    def use_backups(self, operation: Operation[R, T], app: str, arguments: Mapping[str, Any]) -> Iterator[R | T | Gap]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
         _check_utf8([app, arguments])
         items = self._operator.use_backups(operation, app, arguments)
@@ -159,7 +137,7 @@ class Client:
                 hint = "compare the versions of the CLI and the agents with 'gary version' and 'gary upgrade'"
                 raise CommandError(ErrorCode.INTERNAL, message, hint) from error
 
-    def _request_local(self, name: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+    def _request_local(self, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Send an operation to this host's agent over HTTP, and yield the items of the response."""
         operation = OPERATIONS[name]
         url = re.sub(r"\{(\w+)\}", lambda match: quote(str(arguments[match[1]]), safe=""), operation.path)
@@ -315,7 +293,7 @@ def decoded(text: bytes) -> Any:
     return value
 
 
-def _checked(answer: Answer) -> Answer:
+def _checked(answer: Mapping[str, Any]) -> Mapping[str, Any]:
     error = error_in(answer)
     if error is not None:
         raise error

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
-from gary.cli.connection.client import Answer
 from gary.cli.exit_codes import NotConverged
 from gary.cli.terminal import print_json, print_stderr
 from gary.model.reasons import describe
@@ -39,9 +38,3 @@ def final_result(
     if result is None:
         raise NotConverged(f"the agent closed the connection before {awaited}")
     return result
-
-
-def streamed_result(
-    items: Iterable[Answer], key: str, awaited: str, *, as_json: bool, warnings: Sequence[str] = ()
-) -> Answer:
-    return final_result(items, lambda item: item if key in item else None, awaited, as_json=as_json, warnings=warnings)

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id, normalized_name
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.nodes import ExpelledNode, NodeRow
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow, NodesReply
 
 _NODE_IN_SLOT = re.compile(r"(?<=[\w-]/)[0-9a-f]{32}(?![\w/])")
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -23,7 +23,7 @@ _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 class SlotLabels:
     """Renames slots. ``list_nodes`` asks the agent, and is called only when a text has a node ID that is new."""
 
-    def __init__(self, list_nodes: Callable[[], Any]) -> None:
+    def __init__(self, list_nodes: Callable[[], NodesReply]) -> None:
         self._list_nodes = list_nodes
         self._labels: dict[NodeId, str] = {}
 

@@ -47,13 +47,13 @@ _STYLES = {
 }
 
 
-def styled_state(value: object) -> Text:
+def styled_state(value: str | None) -> Text:
     return Text(cell(value), _STYLES.get(cell(value), ""))
 
 
-def state_counts(states: Iterable[object]) -> Text:
+def state_counts(states: Iterable[str]) -> Text:
     """Count how often each state occurs, and return coloured text such as ``2 kept, 1 unknown``."""
-    counts = Counter(map(cell, states))
+    counts = Counter(states)
     return Text(", ").join(
         Text(f"{count} ").append_text(styled_state(state)) for state, count in sorted(counts.items())
     )

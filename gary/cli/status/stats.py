@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -51,8 +51,7 @@ def stats(
     agent = client(context)
     measure = partial(_of_cluster, agent) if source is None else _of_source(agent, source.lower())
     if not no_stream:
-        page: Any = stats_page
-        live.watch(live.polled(measure, INTERVAL_S), page, as_json=as_json)
+        live.watch(live.polled(measure, INTERVAL_S), stats_page, as_json=as_json)
     elif as_json:
         print_json(measure())
     else:

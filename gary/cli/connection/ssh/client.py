@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -75,10 +75,10 @@ class RemoteClient(Client):
             message = f"this command changes the host that it connects to, but {len(self._hosts)} hosts are given"
             raise BadInput(message, hint="choose one with --host")
 
-    def _command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Any]:
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Any]:
         if Trait.CHANGES_OWN_NODE in operation.traits and not arguments.get("node"):
             self.require_one_host()
-        return super()._command(operation, arguments)
+        return super().stream(operation, **arguments)
 
     def _connect_error(self, error: OSError) -> AgentUnreachable:
         return self._closed_error()
