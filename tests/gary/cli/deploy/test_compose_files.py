@@ -10,7 +10,7 @@ from gary.cli.deploy.compose_files import ComposeSelection
 from gary.cli.options import split_replicas, split_slot, split_source
 from gary.spec import Spec, from_json
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, gary
+from tests.gary.cli.support import DEPLOYED, a_listing, a_summary, gary
 from tests.gary.compose.judge import config, ours, theirs, write
 
 FILES = {
@@ -126,13 +126,13 @@ def test_compose_project_name_does_not_duplicate_an_application_deployed_under_i
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     Path(".env").write_text("COMPOSE_PROJECT_NAME=named")
-    commands.answers["ps"] = {"deployments": [{"name": "shop"}]}
+    commands.answers["ps"] = a_listing(a_summary("shop"))
     assert "--name shop to update it" in gary(agent, "deploy", "-d").stderr
     assert not deployed(commands)
     commands.answers["deploy"] = DEPLOYED | {"changes": []}
     gary(agent, "deploy", "-d")
     gary(agent, "deploy", "-d", "--name", "named")
-    commands.answers["ps"] = {"deployments": [{"name": "shop"}, {"name": "named"}]}
+    commands.answers["ps"] = a_listing(a_summary("shop"), a_summary("named"))
     gary(agent, "deploy", "-d")
     assert [spec.name for spec in deployed(commands)] == ["shop", "named", "named"]
 
