@@ -13,7 +13,7 @@ from gary.cli.deploy.progress_output import progress_page
 from gary.core.commands.deploy.replication_check import HostLoss
 from gary.model.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, WHOLE, a_missing, a_slot, a_status, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_missing, a_slot, a_status, gary, some_endpoints
 
 LONG = "the image cannot be pulled: pull access denied for ngix, repository does not exist or may require a login"
 UPDATED = DEPLOYED | {"created": False}
@@ -38,8 +38,10 @@ def test_a_deploy_warns_first_and_ends_with_the_addresses(
     port = {"service": "web", "slot": "web/1", "node_name": "node-a", "address": "10.0.0.1", "protocol": "tcp"}
     commands.answers = {
         "deploy": DEPLOYED | {"warnings": ["db will not move"]},
-        "status": a_status("whole", a_slot("web/1", "healthy", ports=[{}]), ingress=[port | {"port": 443}]),
-        "endpoints": {"endpoints": [port | {"port": 80}]},
+        "status": a_status(
+            "whole", a_slot("web/1", "healthy", ports=[{}]), ingress=[port | {"port": 443, "entries": False}]
+        ),
+        "endpoints": some_endpoints(port | {"port": 80}),
     }
     result = gary(agent, "deploy", compose_file)
     assert "warning: db will not move\n" in result.stderr

@@ -121,7 +121,7 @@ def test_a_deploy_ends_with_the_floating_address_in_place_of_the_hosts_own():
 
 
 def test_a_claim_command_is_not_shown_as_a_service_without_replicas():
-    assert change_lines(Shop().plan(*CLAIMED))[0] == f"+ dns: nsupdate, runs only to claim {NAME}"
+    assert change_lines(Shop().plan(*CLAIMED)["changes"])[0] == f"+ dns: nsupdate, runs only to claim {NAME}"
     shop = Shop(*CLAIMED)
     lines = text(status_page(shop.status()))
     assert any(line.startswith("dns claim command - nsupdate") for line in lines)
