@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tomllib
 from graphlib import TopologicalSorter
-from importlib.util import resolve_name
+from importlib.util import find_spec, resolve_name
 from pathlib import Path
 
 import pytest
@@ -284,7 +284,9 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
             "gary.daemon.volumes.data_host",
         ),
         *("gary.core.io.backup_requests", "gary.core.io.snapshot_requests"),
+        "gary.protocol.replies",
     }
+    assert all(find_spec(name) for name in useless if name.startswith("gary."))
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "
         "[importlib.import_module(name) for name in "

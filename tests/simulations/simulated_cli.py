@@ -17,7 +17,10 @@ from gary.cli.connection.client import Client
 from simulations.cluster import Cluster
 from simulations.host import Host
 
-_WAITING_MODULES = ("backup_steps", "deploy_steps", "deploy_wait", "first_copies", "images.replication_wait")
+_WAITING_MODULES = (
+    *("backups.backup_steps", "deploy.deploy_steps", "deploy.deploy_wait"),
+    *("replication.first_copies", "images.copies_wait"),
+)
 """Their functions may have the real clock as a default argument."""
 
 

@@ -9,6 +9,7 @@ import json
 import subprocess
 import sys
 import textwrap
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +17,14 @@ import pytest
 
 REPOSITORY = Path(__file__).parents[3]
 UNUSED_COMMANDS = (
-    *("backups", "container_streams", "doctor", "drain", "events", "history", "join", "leave", "logs", "moves"),
-    *("one_offs", "placement_facts", "relays", "replication.promote", "replication.snapshots", "signed_commands"),
-    *("stats", "volumes"),
+    *("access.relays", "access.signed_commands", "backups", "deploy.history", "doctor", "drills"),
+    *("containers.container_streams", "containers.logs", "containers.one_offs"),
+    *("nodes.drain", "nodes.join", "nodes.leave", "replication.promote", "replication.snapshots"),
+    *("status.events", "status.placement_facts", "status.stats", "volumes.moves", "volumes.volumes"),
 )
 UNUSED_FEATURES = (
-    *("backup_requests", "backups.job", "backups.planning", "backups.work", "snapshot_requests", "replication.group"),
-    *("moves.planning", "moves.source", "moves.target"),
+    *("io.backup_requests", "backups.job", "backups.planning", "backups.work", "io.snapshot_requests"),
+    *("replication.group", "volumes.moves.planning", "volumes.moves.source", "volumes.moves.target"),
 )
 UNUSED = {
     *(f"gary.core.commands.{name}" for name in UNUSED_COMMANDS),
@@ -59,4 +61,5 @@ def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
         result = list(sys.modules)
     """)
     assert "gary.core.commands.status.status" in loaded
+    assert all(map(find_spec, UNUSED))
     assert UNUSED & set(loaded) == set()

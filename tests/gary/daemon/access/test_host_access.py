@@ -134,7 +134,7 @@ def test_a_volume_belongs_to_the_deployment_that_created_it_or_is_creating_it(ro
 def test_a_confined_service_is_checked_on_a_host_that_declines_nothing(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("daemon.host_access", "spec.host_data"):
+    for module in ("daemon.access.host_access", "spec.host_data"):
         monkeypatch.setattr(f"gary.{module}.APPLICATIONS_DIRECTORY", str(root / "apps"))
     runtime, start = WithVolumes(), request("shop", "invoices")
     runtime.present = (Volume("shop_invoices", request("billing", "x", deployment="other").labels.of_volumes),)
