@@ -364,16 +364,17 @@ def test_restarting_only_the_agent_moves_nothing() -> None:
     assert cluster.started() == before
 
 
-def test_hosts_that_all_shut_down_at_once_do_not_wait_and_run_their_replicas_again() -> None:
-    cluster = shop(WEB)
+@pytest.mark.parametrize("seed", [1, 2, 3, 4])
+def test_hosts_that_all_shut_down_at_once_do_not_wait_and_run_their_replicas_again(seed: int) -> None:
+    cluster = settled(cluster_of(3, seed), Spec("shop", (WEB,)))
+    before = cluster.running()
 
     assert shutdown_time_s(cluster, *cluster.hosts) < 5.0
 
     for host in cluster.hosts:
         cluster.start(host)
     cluster.run(20.0)
-    assert runs(cluster, 3)
-    assert per_host(cluster) == {"n0": 1, "n1": 1, "n2": 1}
+    assert cluster.running() == before
 
 
 def test_a_replica_that_no_node_can_take_delays_the_shutdown_briefly_and_gets_no_more_traffic() -> None:

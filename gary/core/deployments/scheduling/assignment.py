@@ -129,7 +129,8 @@ def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment
     if live:
         working = [promise for promise in live if not promise.yielding]
         is_bound = any(promise.node in where for promise in live)
-        replaceable = not working and not is_bound and _may_try_another_node(state, slot, live)
+        is_offered = not working and not is_bound and not any(_has_offer_lapsed(promise, view) for promise in live)
+        replaceable = is_offered and _may_try_another_node(state, slot, live)
         return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
     lost = [promise for promise in state.active_promises.get(slot, ()) if promise.node not in view.alive]
     where = where or reserved_for(state, view, slot)
@@ -137,6 +138,12 @@ def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment
     held = bool(where) and (where == view.owners or not any(node in view.alive for node in where))
     awaited = any(promise.node in view.awaited and _is_still_running(state, promise) for promise in lost)
     return SlotAssignment(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
+
+
+def _has_offer_lapsed(promise: Promise, view: ClusterView) -> bool:
+    """Whether a node that has restarted since its offer is about to take it back, as after a shutdown of its host."""
+    has_cause = promise.state is PromiseState.FAILING or promise.node in view.draining or promise.node in view.faults
+    return promise.boot_epoch < view.alive[promise.node] and not has_cause
 
 
 def _may_try_another_node(state: State, slot: Slot, live: list[Promise]) -> bool:
