@@ -140,7 +140,7 @@ ADAPTER_INTERFACES = {
 """All that the core may import from Gary's other packages, except the ``SHARED`` ones."""
 SHARED = ("gary.model", "gary.protocol", "gary.spec", "gary.text")
 IO_MODULES = (NOT_IN_CORES - {"time", "datetime"}) | {"os", "shutil", "ctypes", "aiohttp"}
-SEE_THE_NODE = {"agent.py", "gossip.py", "inbox.py", "full_disk_start.py", "host_shutdown.py"}
+SEE_THE_NODE = {"agent.py", "gossip.py", "inbox.py", "full_disk_start.py", "host_shutdown.py", "metrics.py"}
 
 
 @functools.cache

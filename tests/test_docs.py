@@ -288,7 +288,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "gossip": ("gossip/**/*.py",),
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
         "agent": ("gary/core/**/*.py", "gary/daemon/daemon.py"),
-        "node": ("gary/core/agent.py", "gary/core/commands/problem_json.py"),
+        "node": ("gary/core/metrics.py", "gary/core/commands/problem_json.py"),
         "content": ("gary/transfer/**/*.py", "gary/daemon/**/*.py"),
         "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),

@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from aiohttp.abc import AbstractStreamWriter
 from aiohttp.http_parser import RawRequestMessage
@@ -40,7 +40,9 @@ from gary.model.errors import CommandError, ErrorCode, SocketUnusable
 from gary.protocol.arguments import read_fields
 from gary.protocol.operations import OPERATIONS, Operation, Trait
 from gary.text.host_and_port import split_address
-from gary.transfer.pacer import Pacer
+
+if TYPE_CHECKING:
+    from gary.transfer.pacer import Pacer
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
@@ -117,7 +119,7 @@ class Api:
         self._host_of = host_of
         self._tunnels_opening = 0
         self._tunnels: set[asyncio.Task[None]] = set()
-        self._pacer = Pacer()
+        self._pacer: Pacer | None = None
         self._commands = commands
         self._control = control
         self._metrics_bind = metrics_bind
@@ -231,6 +233,7 @@ class Api:
 
     async def _tunnel(self, request: BaseRequest, values: PathValues) -> StreamResponse:
         from gary.api import tunnel  # Imported late, because most agents never relay an upload or a stream.
+        from gary.transfer.pacer import Pacer
 
         if not re.fullmatch("[0-9]{1,5}", values["port"]):
             raise _no_such_route(request)
@@ -251,6 +254,7 @@ class Api:
         finally:
             self._tunnels_opening -= 1
         with worker:
+            self._pacer = self._pacer or Pacer()
             relaying = tunnel.start(_connection(request).take_over(), worker.dup(), self._pacer)
         self._tunnels.add(relaying)
         relaying.add_done_callback(self._tunnels.remove)

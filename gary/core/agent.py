@@ -30,7 +30,7 @@ from gary.core.access.trust.state import TrustState
 from gary.core.boot import Boot
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.pending_deploy import pending_deploy_in
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
@@ -45,7 +45,6 @@ from gary.core.nodes.clones.location import read_location
 from gary.core.nodes.clones.original_watch import OriginalWatch
 from gary.core.nodes.cluster import NodeChange
 from gary.core.nodes.node_profile import Profile
-from gary.core.replication.store.history import kept_snapshots
 from gary.core.storage.stored_records import read_notices
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import DeploymentId, NodeId
@@ -505,35 +504,6 @@ class Agent:
 
     def gauges(self) -> dict[str, float]:
         """Return the current values of the agent's gauge metrics, by name."""
-        here, deployments = self.here, self.deployments.values()
-        kept = [promise for d in deployments for promise in d.state.promises_of(here.node)]
-        backup_age_s, backups_failing = here.backups.summary()
-        groups = list(here.replicator.all_groups())
-        copy_ages_s = (age_s for group in groups for age_s in group.late_copies.ages_s().values())
-        kept_by_group = (kept_snapshots(g.local.store.snapshots, g.local.record, here.node) for g in groups)
-        rates = sorted(
-            (g.local.deployment.id, g.local.store.load.written_bytes_per_day(here.clock.now)) for g in groups
-        )
-        written_by_image = dict(rates)  # An application's groups share one, and the busiest has the latest figure.
-        return {
-            "alive_members": len(here.cluster.alive),
-            "known_members": here.swim.known,
-            "local_health": here.swim.local_health,
-            "deployments": len(deployments),
-            "promises": len(kept),
-            "promises_healthy": sum(promise.state is PromiseState.HEALTHY for promise in kept),
-            "documents_changes": sum(d.document.replica.change_count for d in deployments),
-            "documents_bytes": sum(d.document.replica.size_bytes for d in deployments),
-            "malformed_facts": sum(d.state.malformed for d in deployments),
-            "unwritten": len(here.write_queue) + sum(d.unwritten for d in deployments),
-            "engines_away": len(here.engines.away()),
-            "events": len(here.events.past),
-            "backup_age_seconds": backup_age_s,
-            "backup_check_age_seconds": here.backups.highest_check_age_s(),
-            "backups_failing": backups_failing,
-            "copy_age_seconds": max(copy_ages_s, default=0.0),
-            "copies_late": sum(group.late_copies.count for group in groups),
-            "copies_damaged": sum(bool(group.local.store.damage) for group in groups),
-            "replication_written_bytes_per_day": sum(written_by_image.values()),
-            "snapshots_kept": sum(map(len, kept_by_group)),
-        }
+        from gary.core.metrics import gauges
+
+        return gauges(self.here)

@@ -21,7 +21,6 @@ from gary.core.io.io_requests import (
 )
 from gary.core.nodes.host_checks import StartCanary
 from gary.daemon.containers.memory_watch import MemoryWatch
-from gary.daemon.containers.usage import measure_usage
 from gary.daemon.host.host_diagnostics import inspect_disk
 from gary.daemon.io_failures import fails_with
 from gary.model.identity import NodeId
@@ -69,6 +68,8 @@ class HostResources:
 
     @_handler
     async def measure_usage(self, request: MeasureUsage) -> UsageSeen:
+        from gary.daemon.containers.usage import measure_usage
+
         return await measure_usage(self._runtimes, request.containers, self._state_dir)
 
     @_handler

@@ -6,6 +6,7 @@ It creates the components of this package, dispatches messages to them, and reac
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.access.trust.ca_rotation import CaRotation
 from gary.core.access.trust.callbacks import OnDone, OnFailure
@@ -39,7 +40,6 @@ from gary.core.access.trust.rate_limit import RateLimit
 from gary.core.access.trust.registrar import Registrar
 from gary.core.access.trust.renewal import Renewal
 from gary.core.access.trust.state import RootSecret
-from gary.core.access.trust.tokens import Token
 from gary.core.io.certificate_requests import CertifyGuest
 from gary.core.io.io_requests import InstallCredentials
 from gary.core.messaging.messages import CertificateExchange, LedgerStatements
@@ -47,6 +47,9 @@ from gary.core.storage.stored_records import put_peer
 from gary.core.tasks import wait_for
 from gary.model.identity import NodeId
 from gossip.transport import GUEST, NOT_TRUSTED, Peer
+
+if TYPE_CHECKING:
+    from gary.core.access.trust.tokens import Token
 
 FAREWELL_S = 0.5
 """How long an expelled node's connections stay open, so that it can be notified."""
@@ -169,6 +172,8 @@ class Trust:
         guest = await here.tasks.io(CertifyGuest(root.certificate, secret.tls_key, GUEST + id))
         certificate, cluster = here.standing.chain(root.public, guest.certificate), here.standing.ledger.cluster
         await wait_for(here.persist, writes)
+        from gary.core.access.trust.tokens import Token
+
         return Token(
             cluster, here.node, (here.swim.address,), id, expires_s, root.certificate, certificate, guest.number
         )

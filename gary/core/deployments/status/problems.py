@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.backup_history import backup_of, is_in_future, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
@@ -26,7 +27,6 @@ from gary.core.deployments.scheduling.assignment import (
     live_promises,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.rebalancing import Relocation
 from gary.core.deployments.scheduling.suitability import faults_for
 from gary.core.deployments.status.full_networks import missing_subnets, missing_virtual_addresses
 from gary.core.deployments.status.group_health import GroupHealth
@@ -42,6 +42,9 @@ from gary.model.reasons import ReasonCode, describe
 from gary.model.versions import UPGRADE_THAT_NODE, too_old
 from gary.spec import Service
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.deployments.scheduling.rebalancing import Relocation
 
 Naming = Callable[[NodeId], str]
 _CHECK_HOST = "check the host, its network and its agent"

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from gary.core.replication.failover.protocol import LEASE_S, RENEW_S, WAIT_S, Position, Record
 from gary.core.replication.failover.records import GroupEntry, Takeover
-from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage
+
+if TYPE_CHECKING:
+    from gary.core.replication.participant import Participant
 
 
 def missed_s(group: Participant, base: Position) -> float:
