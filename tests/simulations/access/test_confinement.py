@@ -88,9 +88,9 @@ def test_a_revoked_key_cannot_join_a_network_with_the_proof_that_it_has_seen(rol
     scene.cluster.run(3.0)
     spec = to_json(replace(scene.changed(networks=("proxy",)), networks=(known,)))
     assert "no access to the shared network proxy" in scene.refusal("run", app="shop", service="web", spec=spec)
-    (found,) = scene.client()._ask(ops.HOLDERS, {"app": "shop"})
+    (found,) = scene.client()._agent.stream(ops.HOLDERS, {"app": "shop"})
     with pytest.raises(CommandError):
-        list(scene.client()._send_to_any(found, ops.DEPLOY, found["deployment"], "shop", {"spec": spec}))
+        list(scene.client()._signer.send_to_any(found, ops.DEPLOY, found["deployment"], "shop", {"spec": spec}))
     assert not scene.state.spec.networks
 
 

@@ -168,7 +168,7 @@ def test_the_scope_checker_detects_data_that_reaches_a_relaying_node() -> None:
     safety = Safely(CANARIES["name"].encode())
     cluster.watch(safety)
     with pytest.raises(CommandError):
-        list(cluster.operator(cluster.hosts[0])._ask(ops.STATUS, {"app": CANARIES["name"]}))
+        list(cluster.operator(cluster.hosts[0])._agent.stream(ops.STATUS, {"app": CANARIES["name"]}))
     assert "an API reply of n0 reveals" in safety.pop()
 
 
@@ -176,12 +176,12 @@ def test_the_scope_checker_lets_a_node_name_the_deployment_that_it_was_about_to_
     cluster, spec = cluster_of(4, 1), app(1, name=CANARIES["name"], resilience=1)
     cluster.watch(safety := Safely(spec.name.encode()))
     for host in cluster.hosts:
-        list(cluster.operator(host)._ask(ops.HOLDERS, {"app": spec.name}))
+        list(cluster.operator(host)._agent.stream(ops.HOLDERS, {"app": spec.name}))
     settled(cluster, spec).run(2.0)
     late = next(host for host in cluster.hosts if not host.agent.deployments)
     for violations in (0, 1):  # The second time, the client knows better.
         with pytest.raises(CommandError):
-            list(cluster.operator(late)._ask(ops.DEPLOY, {"spec": to_json(spec)}))
+            list(cluster.operator(late)._agent.stream(ops.DEPLOY, {"spec": to_json(spec)}))
         assert len(safety.violations) == violations
     assert "reveals" in safety.pop()
 

@@ -110,7 +110,7 @@ def test_only_the_present_admins_of_the_original_can_use_a_drill():
             kept.signed(operation, **arguments)
     client, found = kept.cluster.operator(kept.home, KEY), kept.cluster.answer(kept.home, "holders", {"app": NAME})
     with pytest.raises(CommandError, match="needs the role admin"):  # A command for the cluster names no deployment.
-        list(client._send_to_any(found, ops.DEPLOY, "", "", arguments))
+        list(client._signer.send_to_any(found, ops.DEPLOY, "", "", arguments))
     kept.grant("admin")
     kept.signed(ops.REMOVE)
     assert kept.cluster.run_until(lambda: not kept.states(), 30.0)
