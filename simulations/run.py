@@ -300,7 +300,7 @@ class Run:
         for host in active_hosts(self.cluster):
             if host.lacks_btrfs and host.agent is not None:
                 states = [deployment.state for deployment in host.agent.deployments.values()]
-                owned = (s.service(h.slot) for s in states for h in s.home_by_slot.values() if h.node == host.node)
+                owned = (s.service(h.slot) for s in states for h in s.data.home_by_slot.values() if h.node == host.node)
                 host.lacks_btrfs = not any(service and service.replicate for service in owned)
 
     def _release(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.node import Node
 from gary.core.replication.store.history import kept_snapshots
 

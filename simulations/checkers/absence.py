@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from crdt import Limits
 from crdt.changes import author_of
 from crdt.chunks import open_change
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.io.effects import Effect, Event, Notify, StopContainer
 from gary.model.identity import Claim, DeploymentId, Generation, Slot
 from gary.runtime.base import Container, ContainerState

@@ -84,4 +84,4 @@ class Acknowledged(Checker):
 def _is_done(order: IssuedCommand, state: State | None) -> bool:
     if order.operation == "remove" or state is None:
         return order.operation == "remove" and state is None
-    return state.spec is not None and matches_command(order, state.spec, state.rolled_back)
+    return state.spec is not None and matches_command(order, state.spec, state.updates.rolled_back)

@@ -6,7 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
@@ -104,7 +106,7 @@ class Promises(Checker):
                 promise_states = [promise.state.value for promise in active]
                 if promise_states != [PromiseState.HEALTHY]:
                     yield f"expected one healthy promise to run {slot}, found: {', '.join(promise_states) or 'none'}"
-                elif not state.is_current(active[0]) or not _has_latest_version(state, active[0]):
+                elif not state.versions.is_current(active[0]) or not _has_latest_version(state, active[0]):
                     yield f"{slot} is not updated yet"
 
 

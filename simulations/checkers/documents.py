@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.io.effects import Effect, Notify, Persist
 from gary.model.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import ContainerState

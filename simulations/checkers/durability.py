@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.io.effects import CreateContainer, Effect, StartContainer
 from gary.core.messaging.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
 from gary.model.identity import ONE_OFF_INDEX, DeploymentId, Slot

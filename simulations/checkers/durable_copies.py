@@ -6,7 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from gary.core.access.trust.keys import KeyPair, node_id_of
-from gary.core.deployments.documents.state import MemberRole, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.state import State
 from gary.model.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table

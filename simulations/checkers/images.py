@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Origin, Service, Spec

@@ -97,7 +97,7 @@ class SecretValues(Checker):
     def judge(self, cluster: Cluster) -> Iterator[str]:
         states = {state.name: state for by_host in states_by_deployment(cluster).values() for state in by_host.values()}
         for name, state in states.items():
-            for file in external_files(state.spec) if state.spec and not state.rolled_back else ():
+            for file in external_files(state.spec) if state.spec and not state.updates.rolled_back else ():
                 secret = states.get(PREFIX + file.external)
                 if secret and secret.spec and secret.spec.value != file.payload:
                     yield f"{name} does not have the current value of the external secret {file.external}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.io.effects import Effect, StopContainer
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import RequestIo
@@ -77,7 +77,7 @@ def _is_wanted(host: Host, container: Container, promise: Promise) -> bool:
     """Whether no deploy, scale or removal has ended ``promise``. A slot with data is withdrawn only after its stop."""
     assert host.agent is not None
     state = host.agent.deployments[container.labels.deployment].state
-    return state.is_current(promise) and is_expected(state.spec, promise.slot)
+    return state.versions.is_current(promise) and is_expected(state.spec, promise.slot)
 
 
 def _problem(host: Host, container: Container, now: float, agent_started_s: float) -> str:
@@ -97,5 +97,5 @@ def _promise_for(host: Host, container: Container) -> Promise | None:
     deployment = host.agent.deployments.get(labels.deployment) if isinstance(host.agent, Agent) else None
     if deployment is None or (promise := deployment.state.promise(host.node, labels.slot)) is None:
         return None
-    wanted = deployment.state.fingerprints.get((promise.generation, service_of(labels.slot)))
+    wanted = deployment.state.versions.fingerprints.get((promise.generation, service_of(labels.slot)))
     return promise if wanted == labels.fingerprint else None

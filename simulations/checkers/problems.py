@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from gary.core.agent import Agent
 from gary.core.commands.problem_json import verdict
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import DeploymentId, Slot
 from simulations.checkers.base import Checker
 from simulations.checkers.expected import replica_slots

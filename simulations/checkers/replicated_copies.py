@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import MemberRole, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.core.replication.failover.protocol import Record
 from gary.core.replication.participant import Participant

@@ -7,7 +7,9 @@ from dataclasses import replace
 from itertools import permutations
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.io.effects import Effect, StopContainer
 from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
@@ -62,7 +64,7 @@ class Rollout(Checker):
                 if state is not None and promise.node == host.node:
                     if promise.state is not PromiseState.WITHDRAWN:
                         self._note_move(host, id, state, promise)
-                    what = state.fingerprints.get((promise.generation, service_of(promise.slot)), "")
+                    what = state.versions.fingerprints.get((promise.generation, service_of(promise.slot)), "")
                     place = (host.name, host.storage.losses_count(id), id, promise.slot, what)
                     self._healthy.pop(place, None)
                     for found in host.engine.present(cluster.clock.now):
@@ -72,11 +74,13 @@ class Rollout(Checker):
     def _note_move(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
         assert host.agent is not None
         place, generation = (host.name, id, promise.slot), str(promise.generation)
-        fingerprint = state.fingerprints.get((promise.generation, service_of(promise.slot)))
+        fingerprint = state.versions.fingerprints.get((promise.generation, service_of(promise.slot)))
         self._promised.setdefault(place, {}).setdefault(promise.generation, fingerprint)
         if place not in self._seen_at_move or self._seen_at_move[place][0] != generation:
             seen = {
-                other.slot for other in state.promises if state.is_current(other) and other.node in host.agent.alive
+                other.slot
+                for other in state.promises
+                if state.versions.is_current(other) and other.node in host.agent.alive
             }
             self._seen_at_move[place] = generation, seen
             cluster = host.agent.here.cluster if isinstance(host.agent, Agent) else None
@@ -104,9 +108,9 @@ class Rollout(Checker):
         generation = own.effective
         if service is None or generation is None or mine is None:
             return
-        limit = service.rollback_parallelism if service.name in own.rolled_back else service.update_parallelism
-        wanted = own.fingerprints.get((generation, service.name))
-        if found.labels.fingerprint == wanted or not own.is_current(mine):
+        limit = service.rollback_parallelism if service.name in own.updates.rolled_back else service.update_parallelism
+        wanted = own.versions.fingerprints.get((generation, service.name))
+        if found.labels.fingerprint == wanted or not own.versions.is_current(mine):
             return
         place = (host.name, host.storage.losses_count(id), id, slot, found.labels.fingerprint)
         if self._healthy.get(place) != _run_of(found):
@@ -157,7 +161,7 @@ class Rollout(Checker):
 
 def _tolerated_failures(state: State, service: Service, down: Sequence[Slot]) -> int:
     """Return how many of the ``down`` slots have failed to update, or 0 if those failures should stop the update."""
-    update = service.rollback if service.name in state.rolled_back else service.update
+    update = service.rollback if service.name in state.updates.rolled_back else service.update
     failed = len({trial.slot for trial in state.trials if trial.stage is UpdateStage.FAILED}.intersection(down))
     if update is None:
         return 0
@@ -191,7 +195,12 @@ def _knows(host: Host, own: State, slot: Slot, stopper: Host) -> bool:
     """Whether ``host`` sees ``stopper`` as a live member, and knows that it has begun to update ``slot``."""
     is_there = stopper.agent is not None and not is_former_member(own, stopper.node)
     moved = own.promise(stopper.node, slot) if is_there else None
-    return moved is not None and own.is_current(moved) and host.agent is not None and stopper.node in host.agent.alive
+    return (
+        moved is not None
+        and own.versions.is_current(moved)
+        and host.agent is not None
+        and stopper.node in host.agent.alive
+    )
 
 
 def _still_promises(host: Host, id: DeploymentId, slot: Slot) -> bool:
@@ -208,7 +217,7 @@ def _known_to(host: Host, id: DeploymentId) -> State | None:
 
 def _has_been_healthy(states: list[State], slot: Slot, since: Generation) -> bool:
     """An earlier rollout of the same version proves nothing, so only promises of ``since`` or later count."""
-    current = (p for state in states for p in state.by_slot.get(slot, ()) if state.is_current(p))
+    current = (p for state in states for p in state.by_slot.get(slot, ()) if state.versions.is_current(p))
     return any(p.once_healthy and p.generation.order >= since.order for p in current)
 
 
@@ -217,7 +226,7 @@ def _is_up_anywhere(cluster: Cluster, id: DeploymentId, slot: Slot, fingerprint:
     for host in cluster.hosts:
         state = _known_to(host, id)
         promise = None if state is None else state.promise(host.node, slot)
-        is_promised = state and promise and promise.state is PromiseState.HEALTHY and state.is_current(promise)
+        is_promised = state and promise and promise.state is PromiseState.HEALTHY and state.versions.is_current(promise)
         present = host.engine.present(cluster.clock.now) if is_promised else ()
         if any(_is_of(each, id, slot, fingerprint or "") and _is_up(each) for each in present):
             return True

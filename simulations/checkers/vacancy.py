@@ -7,7 +7,7 @@ from typing import Final
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import PROMISES
-from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.io.effects import Effect, Persist
 from gary.model.identity import Claim, DeploymentId, NodeId, Slot
 from gary.model.reasons import ReasonCode

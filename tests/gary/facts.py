@@ -11,7 +11,9 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import DocumentMember, MemberRole, Promise, PromiseState, State
+from gary.core.deployments.documents.members import DocumentMember, MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Claim, Generation, NodeId, Slot

@@ -17,7 +17,8 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import SPACE
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.conditions import Conditions

@@ -14,8 +14,8 @@ from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.access.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
 from gary.core.deployments.documents.document_sync import COMPARE_S, DocumentSync
+from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
-from gary.core.deployments.documents.state import MemberRole
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.messaging.messages import (
     Acceptance,

@@ -337,8 +337,8 @@ MUTATIONS = (
         check="drain",
         bug="a drain moves a replica away from its anonymous volumes",
         file="gary/core/deployments/volumes/home_nodes.py",
-        old="state.has_data(each) or each in anonymous",
-        new="state.has_data(each)",
+        old="state.data.has_data(each) or each in anonymous",
+        new="state.data.has_data(each)",
         scenario="maintenance",
     ),
     Mutation(
@@ -392,7 +392,7 @@ MUTATIONS = (
     Mutation(
         check="histories",
         bug="a slot is not recognised as having data",
-        file="gary/core/deployments/documents/state.py",
+        file="gary/core/deployments/volumes/slot_data.py",
         old="service_of(slot) in self._with_data",
         new="slot in self._with_data",
         scenario="volume-and-drain",

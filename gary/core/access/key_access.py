@@ -13,7 +13,8 @@ from gary.spec.drills import Drill, digest, drill_name
 if TYPE_CHECKING:
     from gary.core.access.trust.state import TrustState
     from gary.core.clock import Clock
-    from gary.core.deployments.documents.state import Grant, State
+    from gary.core.deployments.documents.members import Grant
+    from gary.core.deployments.documents.state import State
 
 RECHECK_S_MAX = 3600.0
 """The host's clock may be corrected while a timer runs."""

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.deployments.backups.restores import unfinished
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.data_mounts import data_mounts, uses_mount
@@ -65,7 +66,7 @@ def obstacle(state: State) -> str:
         return f"the restore of {next(iter(pending))} is not finished"
     if moves := state.data_moves.unanswered:
         return f"{moves[0].slots[0]} is being moved"
-    is_understood = state.spec is not None and all(state.is_understood(f"{name}/1") for name in state.services)
+    is_understood = state.spec is not None and all(state.versions.is_understood(f"{name}/1") for name in state.services)
     return "" if is_understood else "the application was removed, or needs a newer version of Gary"
 
 
@@ -76,7 +77,7 @@ def would_interrupt_start(state: State, view: ClusterView) -> bool:
         for slot in state.current_replicas
         if not method_of(state, slot).live
         for promise in live_promises(state, view, slot)
-        if promise.is_slow_to_start or promise.has_anonymous_data or state.has_data(slot)
+        if promise.is_slow_to_start or promise.has_anonymous_data or state.data.has_data(slot)
     )
 
 
@@ -94,7 +95,7 @@ def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str
             raise TaskFailed(f"the data of {slot} is on {names(home)}, which {why}")
         if holder is None and (assignment.lost or assignment.held):
             raise TaskFailed(f"{slot} was on {names(min(assignment.lost or assignment.places))}, which is down")
-        if holder is not None and (home or not state.has_data(slot)):
+        if holder is not None and (home or not state.data.has_data(slot)):
             found.setdefault(holder.node, []).append(slot)
     for slot, node in stopped_slots_with_data(state).items():
         if node not in view.alive:

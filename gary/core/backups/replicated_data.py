@@ -85,7 +85,7 @@ async def import_restored(
     ]
     kept = next((each for each in taken if each.term == term and local.store.find(each)), None)
     has_continued = any(end.term == each.term and end > each for each in taken for end in local.record.ancestors)
-    writers = {slot for slot in local.data_slots if local.state.has_data(slot)}
+    writers = {slot for slot in local.data_slots if local.state.data.has_data(slot)}
     is_partial = bool(writers) and writers <= _half_restored(local.state, local.here.node, has_continued=has_continued)
     try:
         operation = group.home.import_restored(owner, mounts, kept, is_partial=is_partial)

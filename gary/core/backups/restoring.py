@@ -18,7 +18,7 @@ from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.volumes.data_places import data_on
 from gary.core.io.backup_requests import LoadDump
 from gary.core.io.data_requests import DataOwner, PrepareCopy, SwitchToCopy
@@ -124,7 +124,7 @@ class Restorer:
             promise.slot
             for promise in state.promises_of(node)
             if promise.slot in pending and promise.slot not in missing and not restores.dump_in(pending[promise.slot])
-            if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in data_on(state, node))
+            if promise.once_healthy or (state.data.has_data(promise.slot) and promise.slot in data_on(state, node))
         ]
         done += [slot for slot in pending if slot in self._record().loaded and self._closed.is_open(slot)]
         if done and not self._deployment.local_slots.stopped_for_now:

@@ -21,7 +21,7 @@ from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.volumes.data_mounts import data_mounts
 from gary.core.io.backup_requests import Access, Reading, Saved, SaveData, SaveDump
 from gary.core.io.data_requests import DataOwner, FindData

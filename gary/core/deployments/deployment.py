@@ -28,9 +28,10 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
+from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
-from gary.core.deployments.documents.state import MemberRole, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
 from gary.core.deployments.networks.attachments import record_shared_endpoints, slots_to_reconnect
@@ -339,7 +340,7 @@ class Deployment:
         self.sync.check_waiting()
         here.networks.look_soon(self.id)
         here.addresses.look_soon(self.id)
-        if here.node in self.state.group_nodes:
+        if here.node in self.state.data.group_nodes:
             here.replicator.look_soon(self.id)
 
     def evaluate_soon(self, now: float) -> None:
@@ -485,7 +486,7 @@ class Deployment:
         self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float
     ) -> None:
         local = self.local_slots.one_offs.local_state(state)
-        if local.networks and self.sync.is_synced:
+        if local.network.own and self.sync.is_synced:
             self._renumbering.claim(local, view, promised, self.local_slots.slots_here(local), draft, now)
 
     # Removal
@@ -499,7 +500,7 @@ class Deployment:
         state = self.state
         self._is_emptied = self._supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.sync.end_waiting()
-        nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
+        nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.network.own)
         if nothing_is_left and not self.sync.unwritten:
             if state.drill is not None and not self._node.backups.delete_drill_data(self.id):
                 return
@@ -520,7 +521,7 @@ class Deployment:
 
     def requirements(self) -> list[Requirement]:
         """Return the resources that each of this node's slots needs."""
-        services = ((own, self.state.promised(own)) for own in self.state.promises_of(self._node.node))
+        services = ((own, self.state.versions.promised(own)) for own in self.state.promises_of(self._node.node))
         return [requirement(each).using(self.memory.arriving(own)) for own, each in services if each is not None]
 
     def situation(self) -> dict[Slot, SlotAssignment]:

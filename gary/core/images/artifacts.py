@@ -6,11 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from gary.core.deployments.documents.state import State, UpdateStage
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import rollback_targets
 from gary.core.deployments.replication.replicated_groups import held_services, replicated_groups
 from gary.core.deployments.scheduling.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.deployments.volumes.data_moves import incoming_services
 from gary.core.host.capabilities import Capabilities
 from gary.core.images.blobs import blobs_of
@@ -100,9 +101,9 @@ def services_to_run(state: State, node: NodeId) -> list[Service]:
     """
     found: list[Service | None] = []
     for promise in state.promises_of(node):
-        if state.terminal_status_of(promise) is None:
-            found.append(state.promised(promise))
-        if not state.is_current(promise):
+        if state.exits.status_of(promise) is None:
+            found.append(state.versions.promised(promise))
+        if not state.versions.is_current(promise):
             found.append(state.service(promise.slot))
     entered = (service for service in state.services.values() if service.ingress)
     found += [state.services.get(each.address_claim) for each in (*found, *entered) if each and each.address_claim]
@@ -133,7 +134,7 @@ def retained(state: State) -> tuple[Artifact, ...]:
         *rollback_targets(state),
         next((generation for generation in living if artifacts_of(state.specs[generation]) != present), None),
         *(promise.generation for promises in state.active_promises.values() for promise in promises),
-        *(trial.before for trial in state.last_update_statuses.values() if trial.stage is not UpdateStage.OVER),
+        *(trial.before for trial in state.updates.last_statuses.values() if trial.stage is not UpdateStage.OVER),
     }
     return tuple(
         dict.fromkeys(

@@ -189,9 +189,9 @@ class MountPreparer:
             return
         state = deployment.local_state
         promised = {
-            state.fingerprints[promise.generation, service.name]: service
+            state.versions.fingerprints[promise.generation, service.name]: service
             for promise in state.promises_of(here.node)
-            if (service := state.promised(promise)) is not None and has_files(service)
+            if (service := state.versions.promised(promise)) is not None and has_files(service)
         }
         self._guarded[id] = {*promised, *(known & self._promised(id))}
         for fingerprint in sorted(promised.keys() - known):
@@ -237,7 +237,7 @@ class MountPreparer:
             fingerprint
             for promise in state.promises_of(self._node.node)
             for generation in (promise.generation, state.effective or promise.generation)
-            if (fingerprint := state.fingerprints.get((generation, service_of(promise.slot))))
+            if (fingerprint := state.versions.fingerprints.get((generation, service_of(promise.slot))))
         }
 
 

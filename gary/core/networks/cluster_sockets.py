@@ -85,7 +85,7 @@ class ClusterSockets:
         """Bring the sockets up to date. The host's networks must have been configured since the agent started."""
         parts, before, self._sockets = self._cache.parts(), self._sockets, {}
         for id, part in parts.items():
-            for service in _proxies(part.state, self._node) if part.state.has_proxy else ():
+            for service in _proxies(part.state, self._node) if part.state.network.has_proxy else ():
                 key = socket_key(id, service)
                 self._sockets[key] = before.get(key) or self._sockets.get(key) or _Socket(id)
                 self._update_listing(self._sockets[key], service, parts)
@@ -106,7 +106,7 @@ class ClusterSockets:
         part, networks = parts[socket.deployment], []
         for key in networks_of(service):
             id, name = (part.shares[key].network, DEFAULT_NETWORK) if key in part.shares else (socket.deployment, key)
-            if name not in parts[id].state.allocation.ranges or not self._deployments[id].sync.is_synced:
+            if name not in parts[id].state.network.allocation.ranges or not self._deployments[id].sync.is_synced:
                 return
             networks.append(ProxyNetwork(key, name, parts[id].state, parts[id].view))
         containers = (
@@ -140,7 +140,7 @@ def _proxies(state: State, node: NodeId) -> Iterator[Service]:
     kept = (each for each in state.promises if each.old_run and each.node == node)
     for promise in dict.fromkeys((*state.promises_of(node), *kept)):
         versions = (
-            state.promised(promise),
+            state.versions.promised(promise),
             state.service(promise.slot),
             *address_keys(state, node, promise.slot).values(),
         )

@@ -19,7 +19,7 @@ from gary.network.base import Client, PrivateNetwork
 
 
 def _networks_on(node: NodeId, state: State) -> list[str]:
-    return [network for network in state.networks if node in state.allocation.subnets(network)]
+    return [network for network in state.network.own if node in state.network.allocation.subnets(network)]
 
 
 class NetworkPart:
@@ -35,7 +35,7 @@ class NetworkPart:
     @cached_property
     def hosts(self) -> list[Mapping[NodeId, Sequence[str]]]:
         """For each network that exists on this host, each node's subnets in it."""
-        return [self.state.allocation.subnets(network) for network in _networks_on(self._node, self.state)]
+        return [self.state.network.allocation.subnets(network) for network in _networks_on(self._node, self.state)]
 
     @cached_property
     def subnets(self) -> Mapping[NodeId, Sequence[str]]:
@@ -119,7 +119,7 @@ class NetworkCache:
         return self._ranges
 
     def _ranges_in(self, state: State) -> list[IPv4Network]:
-        return [state.allocation.ranges[network] for network in _networks_on(self._node, state)]
+        return [state.network.allocation.ranges[network] for network in _networks_on(self._node, state)]
 
     def combined(self) -> Combined:
         """Return what all deployments configure on this host. It is computed again only if that differs for one."""
@@ -143,7 +143,7 @@ class NetworkCache:
             invalid |= self._parts.keys() ^ self._deployments.keys()
             self._combined = None
         guests = (
-            [id for id, part in self._parts.items() if part.state.shared]
+            [id for id, part in self._parts.items() if part.state.network.shared]
             if any(map(self._has_network_changed, invalid))
             else []
         )

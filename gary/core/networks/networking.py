@@ -142,7 +142,7 @@ class Networking:
         """True while a request is in progress, or while waiting for the profiles of peers."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
-        own = (network_id(deployment, network) for network in self._deployments[deployment].network_state.networks)
+        own = (network_id(deployment, network) for network in self._deployments[deployment].network_state.network.own)
         return self._cache.ranges().plus(self._routes).plus(self.peer_addresses()).without((deployment, *own))
 
     def peer_addresses(self) -> RangeSet:
@@ -172,8 +172,8 @@ class Networking:
     def _depends_on_routes(self, id: DeploymentId, routes: RangeSet) -> bool:
         """Whether ``routes`` overlap the deployment's networks without being theirs, or a network has no range yet."""
         state = self._deployments[id].network_state
-        ranges, own = state.allocation.ranges, {network_id(id, network) for network in state.networks}
-        if state.shared or any(network not in ranges for network in state.networks):
+        ranges, own = state.network.allocation.ranges, {network_id(id, network) for network in state.network.own}
+        if state.network.shared or any(network not in ranges for network in state.network.own):
             return True
         return any(map(routes.without(own).overlaps, ranges.values()))
 
@@ -315,8 +315,11 @@ class Networking:
         state = deployment.state
         for service in (each for each in state.services.values() if each.ingress):
             network = ingress_network(state, deployment.view(), service)
-            is_outside = network in state.allocation.ranges and self._swim.node not in state.allocation.subnets(network)
-            if is_outside and is_occupied(state.allocation.ranges[network], self.occupied(id)):
+            is_outside = (
+                network in state.network.allocation.ranges
+                and self._swim.node not in state.network.allocation.subnets(network)
+            )
+            if is_outside and is_occupied(state.network.allocation.ranges[network], self.occupied(id)):
                 yield from ((port.protocol, port.host) for port in service.ingress if port.host is not None)
 
     def _publish_ports(self) -> None:

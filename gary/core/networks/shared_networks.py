@@ -69,7 +69,7 @@ class SharedNetworks:
 
     def of(self, state: State) -> Shared:
         """Return an application's shared networks that are known on this node, by their names in the application."""
-        found = {network.name: self._held(network) for network in state.shared}
+        found = {network.name: self._held(network) for network in state.network.shared}
         return {name: network for name, network in found.items() if network is not None}
 
     def _held(self, network: Network) -> SharedNetwork | None:
@@ -95,7 +95,7 @@ class SharedNetworks:
         """Return the containers on this host that are attached to ``network``, or are about to be."""
         state = self._deployments[network].state
         local = tuple(guest for id, key, guest in self._guests() if id == network and key in state.instances)
-        if state.has_proxy or any(guest.is_proxy for guest in local):
+        if state.network.has_proxy or any(guest.is_proxy for guest in local):
             return local
         # Labels can hold password hashes, so only a proxy's presence discloses them. Those that are already recorded
         # stay, so that a proxy that moves to another host finds them.
@@ -136,14 +136,14 @@ class SharedNetworks:
             if self._reported_endpoints.get(id, {}) != present:
                 self._reported_endpoints[id] = present
                 self._evaluate(id)
-            addresses = state.allocation.addresses(DEFAULT_NETWORK)
+            addresses = state.network.allocation.addresses(DEFAULT_NETWORK)
             local_addresses = {slot: address for (node, slot), address in addresses.items() if node == self._node}
             changed = self._reported_addresses.get(id, {}).items() ^ local_addresses.items()
             if changed:
                 self._reported_addresses[id] = local_addresses
                 self._evaluate_applications({split_key(slot)[0] for slot, _ in changed})
-            if self._with_proxy.setdefault(id, state.has_proxy) != state.has_proxy:
-                self._with_proxy[id] = state.has_proxy
+            if self._with_proxy.setdefault(id, state.network.has_proxy) != state.network.has_proxy:
+                self._with_proxy[id] = state.network.has_proxy
                 self._evaluate_applications({split_key(slot)[0] for slot in present})
         for known in (self._reported_endpoints, self._reported_addresses, self._with_proxy):
             for id in known.keys() - self._deployments.keys():

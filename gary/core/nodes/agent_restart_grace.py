@@ -16,7 +16,8 @@ from functools import partial
 
 from gary.core.clock import Clock
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.events import EventLog
 from gary.core.io.io_requests import Dial, IoRequests
 from gary.core.nodes.cluster import Cluster

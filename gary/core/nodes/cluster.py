@@ -8,7 +8,8 @@ from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
 
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.placement import ignores_drain, is_suitable, supports, unmet_constraint
 from gary.core.deployments.scheduling.zones import Zones

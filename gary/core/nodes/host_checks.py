@@ -92,7 +92,9 @@ class EngineChecks:
 
     def _is_needed(self, runtime: str) -> bool:
         states = (deployment.state for deployment in self._deployments.values())
-        services = filter(None, (state.promised(own) for state in states for own in state.promises_of(self._node)))
+        services = filter(
+            None, (state.versions.promised(own) for state in states for own in state.promises_of(self._node))
+        )
         return self._engines.is_expected(runtime) or runtime in map(self._engines.runtime_for, services)
 
     def check_start(self, done: Callable[[], None] = lambda: None) -> None:

@@ -80,7 +80,7 @@ def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, p
 
 def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
     """Whether ``node`` cannot tell that a problem has ended, although it has no alert for it."""
-    entry = state.group_entries.get(subject.item)
+    entry = state.data.group_entries.get(subject.item)
     match subject.kind:
         case Kind.LATE | Kind.BEHIND | Kind.UNSERVED:
             return entry is not None and not entry.record.is_ended and entry.record.home != node
@@ -90,7 +90,7 @@ def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
             is_pending = subject.item in replicated_groups(state) and not is_replicating(state, subject.item)
             return is_pending and subject.node != node and subject.node in state.holders
         case Kind.PILED if subject == _about(Kind.PILED, subject.deployment, ""):  # A new holder may have no copy yet.
-            groups = ((state.group_entries.get(id), group) for id, group in replicated_groups(state).items())
+            groups = ((state.data.group_entries.get(id), group) for id, group in replicated_groups(state).items())
             return any(each and len(each.record.holders) > group.settings.copies for each, group in groups)
         case Kind.PILED:  # Replicas that cannot move for the moment are still on one host.
             piles = on_one_node(promises[0] for promises in state.active_promises.values())
@@ -170,7 +170,7 @@ def _promotions(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator
     for group, spec in replicated_groups(state).items():
         if not is_replicating(state, group) or not state.wants(spec.name):
             continue
-        entry = state.group_entries[group]
+        entry = state.data.group_entries[group]
         if (record := entry.record).home in alive or record.successor in alive:
             continue
         facts = replace(recorded_group(record, spec.mode), uncopied=data_left_behind(state, entry.slots))

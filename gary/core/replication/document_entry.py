@@ -25,7 +25,7 @@ from gary.model.identity import NodeId, index_of
 def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None = None) -> None:
     """Write the entry of this node's record, unless the document has it. A new minimum alone is not written."""
     here, deployment, state, spec, record = group.here, group.deployment, group.state, group.spec, group.record
-    before, draft = state.group_entries.get(group.id), deployment.document.draft()
+    before, draft = state.data.group_entries.get(group.id), deployment.document.draft()
     if group.is_dropped or (before is not None and before.record.rank > record.rank):
         return
     turn, stored = 0 if before is None else before.turn, _stored(group, before)
@@ -69,7 +69,7 @@ def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
     if (recorded := recorded_sources(state, group.slots)) is not None or spec is None:
         return recorded or set()
     # The home is lost, and a copy was promoted. It cannot have data that is on another live node.
-    claims = ((source, state.locations.find(source, index_of(spec.name))) for source in spec.sources)
+    claims = ((source, state.data.locations.find(source, index_of(spec.name))) for source in spec.sources)
     others = set(group.here.cluster.alive) - {group.here.node}
     return {source for source, claim in claims if claim is None or claim.node not in others}
 

@@ -169,7 +169,7 @@ class Group:
         """
         local, self._advanced_at = self.local, self.local.now
         local.note_advance()
-        if (entry := local.state.group_entries.get(local.id)) is not None:
+        if (entry := local.state.data.group_entries.get(local.id)) is not None:
             self._learn(entry.record)
             if local.record.is_ended and local.record.home == local.here.node and not entry.record.is_ended:
                 publish(local)  # A node that missed the end has brought the group into the document again.
@@ -402,7 +402,7 @@ class Group:
     def is_home_outdated(self) -> bool:
         """Whether the document still places a former group on this node, although another node has its data now."""
         local, state = self.local, self.local.state
-        entry = state.group_entries.get(local.id)
+        entry = state.data.group_entries.get(local.id)
         if local.spec is not None or entry is None or entry.record.is_ended or local.voter.is_home:
             return False
         return is_placed_by(state, entry, local.here.node)
@@ -417,7 +417,7 @@ class Group:
         is_postponed = error or ReserveSpace in local.store.errors or state.data_moves.unanswered or unfinished(state)
         # A writer gets no container, and so no home, until the services that it needs are running.
         needed = (name for s in state.services.values() for name in (s.network_of, *(d.service for d in s.depends_on)))
-        leads_to_home = state.has_data(slot) or service_of(slot) in needed
+        leads_to_home = state.data.has_data(slot) or service_of(slot) in needed
         is_first = local.store.contents is not None and leads_to_home and not has_home
         return None if is_first or is_postponed else MissingContent("preparing its replicated storage")
 

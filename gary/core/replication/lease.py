@@ -91,7 +91,7 @@ class Lease:
         """Return the addresses of the slot's container on this node, in its promised and its current version."""
         group, state = self._group, self._group.state
         here, promise = group.here, state.promise(group.here.node, slot)
-        current, promised = state.service(slot), None if promise is None else state.promised(promise)
+        current, promised = state.service(slot), None if promise is None else state.versions.promised(promise)
         services = (current,) if promised is current else (current, promised)
         shared, id = here.networks.shared(state), group.deployment.id
         found = (attachments(id, state, here.node, slot, each, here.networks.mtu, shared) for each in services if each)

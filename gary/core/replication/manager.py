@@ -71,7 +71,7 @@ class ReplicationManager:
         for id, spec in replicated_groups(held.state).items():
             if id not in known and id not in found:
                 found[id] = SavedGroup(Store(deployment, held.name, id, spec.name), Voter(here.node))
-        for id, entry in held.state.group_entries.items():
+        for id, entry in held.state.data.group_entries.items():
             # The spec no longer has the group, and the agent's state is older than it. Its data must be exported.
             if id not in known and id not in found and here.node in entry.nodes:
                 found[id] = SavedGroup(Store(deployment, held.name, id, entry.slots[0]), Voter(here.node), entry.slots)
@@ -263,7 +263,7 @@ class ReplicationManager:
 
     def has_unlisted_copy(self, deployment: DeploymentId) -> bool:
         groups = (group.local for group in self.groups(deployment).values())
-        return any(g.spec is not None and g.id not in g.state.group_entries and g.store.newest for g in groups)
+        return any(g.spec is not None and g.id not in g.state.data.group_entries and g.store.newest for g in groups)
 
     def follow_job(self, container: Container) -> UncopiedResult | None:
         results = [group.job_results.follow(container) for group in self.groups(container.labels.deployment).values()]

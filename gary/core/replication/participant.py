@@ -136,7 +136,7 @@ class Participant:
     def slots(self) -> tuple[Slot, ...]:
         if (spec := self.spec) is not None:
             return spec.slots
-        entry = self.state.group_entries.get(self.id)
+        entry = self.state.data.group_entries.get(self.id)
         if self.voter.live and not self.saved.slots:  # It has found its live data again after losing its record.
             return (self.saved.store.name,) if entry is None else entry.slots
         return self.saved.slots if entry is None or entry.record.is_ended or self.voter.live else entry.slots

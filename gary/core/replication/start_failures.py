@@ -14,7 +14,8 @@ import math
 from gary.core.deployments.containers.dependencies import awaited_before_start
 from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.replication.group_interface import CheckedGroup
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import ReasonCode, code_of, describe
@@ -97,4 +98,4 @@ class StartFailures:
         return (promise.reason or "its network or its files are not ready") if group.is_due(since + WAITING_S) else ""
 
     def _version(self, promise: Promise) -> object:
-        return self._group.state.fingerprints.get((promise.generation, service_of(promise.slot)))
+        return self._group.state.versions.fingerprints.get((promise.generation, service_of(promise.slot)))

@@ -99,7 +99,9 @@ def _describe(state: State) -> dict[str, Any]:
         "operators": {f"{instance}/{key.hex()}": grant.is_granted for (instance, key), grant in state.grants.items()},
         "malformed": state.malformed,
         "format": state.format,
-        "fingerprints": {f"{generation}/{name}": value for (generation, name), value in state.fingerprints.items()},
+        "fingerprints": {
+            f"{generation}/{name}": value for (generation, name), value in state.versions.fingerprints.items()
+        },
         **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in kinds},
     }
 

@@ -48,7 +48,7 @@ def values(cluster: Cluster, hosts: Sequence[Host] = ()) -> list[bytes | None]:
     for host in hosts or cluster.live():
         assert host.agent is not None
         files = {
-            deployment.state.fingerprints[generation, service.name]: service.files
+            deployment.state.versions.fingerprints[generation, service.name]: service.files
             for deployment in host.agent.deployments.values()
             for generation, spec in deployment.state.specs.items()
             for service in spec.services

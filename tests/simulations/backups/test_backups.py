@@ -11,7 +11,8 @@ import pytest
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
 from gary.core.deployments.backups.backup_history import OVERDUE_S
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.network_services import services_in
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops

@@ -205,5 +205,5 @@ def test_only_the_members_of_a_database_cluster_reach_each_other_during_a_load()
     (host,) = it.cluster.hosts
     it.restore()
     it.until(lambda: it.store.loads)
-    (closed,), addresses = it.store.closed(host), it.state.allocation.addresses("default")
+    (closed,), addresses = it.store.closed(host), it.state.network.allocation.addresses("default")
     assert {slot for (_, slot), address in addresses.items() if address in closed.admitted} == {"db/1", "standby/1"}

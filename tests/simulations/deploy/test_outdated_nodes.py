@@ -61,7 +61,7 @@ def running(cluster: Cluster) -> dict[str, int]:
     for host in cluster.live():
         for container in (each for each in host.engine.present(cluster.clock.now) if each.state == "running"):
             state, slot = state_on(host), container.labels.slot
-            spec = state.specs[state.generation_of(slot, [container.labels.fingerprint])]
+            spec = state.specs[state.versions.generation_of(slot, [container.labels.fingerprint])]
             images.append(spec.service(slot.partition("/")[0]).image)
     return {image: images.count(image) for image in images}
 

@@ -73,7 +73,9 @@ def test_one_replica_stays_healthy(move_away: Step, go_back: Step) -> None:
 
 def test_the_checker_notices_if_the_earlier_rollout_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     def was_ever_done(state: State, view: object, slot: str) -> bool:
-        return any(promise.once_healthy and state.is_current(promise) for promise in state.by_slot.get(slot, ()))
+        return any(
+            promise.once_healthy and state.versions.is_current(promise) for promise in state.by_slot.get(slot, ())
+        )
 
     monkeypatch.setattr("gary.core.deployments.updates.replica_order.is_done", was_ever_done)
     fewest, (finding,) = fewest_healthy(drain_and_undrain, roll_back)

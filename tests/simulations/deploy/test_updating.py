@@ -133,7 +133,7 @@ def is_updated(cluster: Cluster, replicas: int) -> bool:
     agent = next(host.agent for host in cluster.live() if host.agent is not None and host.agent.deployments)
     (deployment,) = agent.deployments.values()
     state = deployment.state
-    done = {p.slot for p in state.promises if p.once_healthy and state.is_current(p) and p.node in agent.alive}
+    done = {p.slot for p in state.promises if p.once_healthy and state.versions.is_current(p) and p.node in agent.alive}
     return len(done) == replicas
 
 

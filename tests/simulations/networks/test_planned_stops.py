@@ -10,7 +10,8 @@ import pytest
 
 from gary.core.deployments.containers import admission, promise_keeper
 from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import Withdrawal
 from gary.core.deployments.updates import slot_updater
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
@@ -144,7 +145,7 @@ def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_t
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def waits_for(state: State, view: object, mine: Promise) -> tuple[str, ...]:
-        has_first_moved = any(map(state.is_current, state.active_promises["web/1"]))
+        has_first_moved = any(map(state.versions.is_current, state.active_promises["web/1"]))
         return () if mine.slot == "web/1" or (mine.slot == "web/2" and has_first_moved) else ("web/1",)
 
     traffic, safely = traffic_of(), Safely()

@@ -29,7 +29,7 @@ def addresses(cluster: Cluster) -> dict[str, str]:
         assert host.agent is not None
         for deployment in host.agent.deployments.values():
             for promise in deployment.state.promises_of(host.node):
-                found[promise.slot] = deployment.state.allocation.addresses(DEFAULT_NETWORK).get(
+                found[promise.slot] = deployment.state.network.allocation.addresses(DEFAULT_NETWORK).get(
                     (host.node, promise.slot), ""
                 )
     return found

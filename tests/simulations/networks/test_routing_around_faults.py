@@ -26,7 +26,7 @@ def test_only_the_replicas_on_the_best_hosts_get_traffic(is_shared: bool) -> Non
     assert isinstance(host.agent, Agent)
     (held,) = (each for each in host.agent.deployments.values() if each.state.is_network == is_shared)
     state, (a, b, c) = held.state, (each.agent.node for each in cluster.hosts if each.agent)
-    nodes = {address: node for (node, _), address in state.allocation.addresses("default").items()}
+    nodes = {address: node for (node, _), address in state.network.allocation.addresses("default").items()}
     for faulty, unreachable, expected in (
         ((), (), {a, b, c}),
         ((a,), (), {b, c}),

@@ -40,7 +40,7 @@ def address(cluster: Cluster, application: str, slot: str, network: str = "edge"
             continue
         if slot in [promise.slot for promise in held[application].state.promises_of(host.node)]:
             address_key = slot if network == application else shared_slot(held[application].id, slot)
-            return held[network].state.allocation.addresses(DEFAULT_NETWORK).get((host.node, address_key), "")
+            return held[network].state.network.allocation.addresses(DEFAULT_NETWORK).get((host.node, address_key), "")
     return ""
 
 

@@ -50,9 +50,9 @@ def test_any_of_several_hosts_is_noticed_and_waiting_for_it_writes_nothing(repai
     hosts = without_btrfs(world.cluster.hosts[1:])
     (deployment,) = world.deploy(database(Partition.HOLD)).agent.deployments.values()
     world.cluster.run(60.0)
-    before = dict(deployment.state.group_entries)
+    before = dict(deployment.state.data.group_entries)
     world.cluster.run(150.0)
-    assert deployment.state.group_entries == before
+    assert deployment.state.data.group_entries == before
     assert_used_after_repair(world, hosts[repaired])
 
 

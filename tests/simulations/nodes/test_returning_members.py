@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from gary.core.deployments.documents.state import MemberRole
+from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition

@@ -3,7 +3,7 @@
 import pytest
 
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.volunteer_search import FAILED_S
 from gary.runtime.base import ContainerState, Health
 from gary.runtime.docker import connection

@@ -46,7 +46,7 @@ def test_a_former_home_that_takes_over_again_counts_all_writes_of_its_successor_
     cluster.heal()
     assert cluster.run_until(lambda: writers(old) == [old.name] * 2, 120.0)
 
-    (entry,) = group_on(old).local.state.group_entries.values()
+    (entry,) = group_on(old).local.state.data.group_entries.values()
     _, _, lost_s, if_down_s = entry.takeover
     assert served_s <= if_down_s <= lost_s < served_s + 60
 

@@ -136,7 +136,7 @@ def move(it: Scene) -> None:
 
 def end_replication(it: Scene) -> None:
     settled(it.cluster, shop(replace(it.db, image="db:2", replicate=None, partition=Partition.HOLD)))
-    it.until(lambda: all(each.record.is_ended for each in it.state.group_entries.values()) and serving(it.cluster))
+    it.until(lambda: all(each.record.is_ended for each in it.state.data.group_entries.values()) and serving(it.cluster))
 
 
 def replicate_again(it: Scene) -> None:

@@ -169,7 +169,7 @@ def test_a_release_ends_a_group_that_was_turned_off_after_its_only_data_was_lost
     world.cluster.answer(survivor, "release", {"app": "shop", "slot": "web/1"})
     world.until_served(but=home)
     world.cluster.run(5.0)
-    assert [entry.record.is_ended for entry in group_on(survivor).local.state.group_entries.values()] == [True]
+    assert [entry.record.is_ended for entry in group_on(survivor).local.state.data.group_entries.values()] == [True]
 
 
 def test_a_released_replica_is_not_claimed_again_while_its_connections_drain():

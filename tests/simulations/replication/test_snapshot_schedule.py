@@ -61,7 +61,7 @@ class World(Replicated):
         self.cluster.kill(self.home)
         new = self.until_served(25.0)
         (group,) = new.agent.here.replicator.all_groups()
-        return group.local.state.group_entries[group.local.id].takeover
+        return group.local.state.data.group_entries[group.local.id].takeover
 
 
 def rounds(*durations_s, bytes_per_s=0.0):

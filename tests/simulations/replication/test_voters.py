@@ -260,7 +260,7 @@ def test_a_failover_reports_a_true_bound_of_the_lost_writes(is_only_cut_off):
         world.cluster.run(0.1)
     successor = world.until_served(25.0)
 
-    (entry,) = group_on(successor).local.state.group_entries.values()
+    (entry,) = group_on(successor).local.state.data.group_entries.values()
     bound_s = entry.takeover.lost_s if is_only_cut_off else entry.takeover.lost_if_down_s
     assert 0 <= bound_s - (served_s - written_until_s(home, live_data(successor))) <= RENEW_S + 2
 

@@ -9,7 +9,7 @@ from crdt import Replica
 from gary.core.access.trust.state import TrustState
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling import assignment
 from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
@@ -297,7 +297,7 @@ def test_a_rollout_that_ignores_its_parallelism_is_detected(
         # Count a slot as done as soon as it is updated, even if it is not healthy yet.
         monkeypatch.setattr(
             "gary.core.deployments.updates.replica_order.is_done",
-            lambda state, view, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
+            lambda state, view, slot: any(map(state.versions.is_current, state.by_slot.get(slot, ()))),
         )
     cluster, safety = cluster_of(5, 1), Safely()
     cluster.watch(safety)
@@ -326,7 +326,7 @@ def test_stopping_a_container_that_was_not_healthy_does_not_count_as_update_down
 
     monkeypatch.setattr(
         "gary.core.deployments.updates.replica_order.is_done",
-        lambda state, view, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
+        lambda state, view, slot: any(map(state.versions.is_current, state.by_slot.get(slot, ()))),
     )
     cluster, disk_log = cluster_of(5, 1), DiskRecords()
     checker = InterferingRollout(disk_log)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.slot_data import SlotData
 from gary.core.io.effects import StartContainer
 from gary.model.identity import Slot
 from gary.runtime.base import Labels, StartRequest
@@ -62,7 +62,7 @@ def test_a_database_started_without_its_data_is_detected(monkeypatch: pytest.Mon
     settled(cluster, app(1, mounts=(VOLUME,), partition=Partition.HOLD))
     (home,) = cluster.running()["web/1"]
     # From here on, no agent knows that the slot has data or must wait for a node that is down.
-    monkeypatch.setattr(State, "has_data", lambda state, slot: False)
+    monkeypatch.setattr(SlotData, "has_data", lambda state, slot: False)
     monkeypatch.setattr(
         "gary.core.deployments.volumes.volume_locations.VolumeLocations.needed_by", lambda self, slot: ()
     )

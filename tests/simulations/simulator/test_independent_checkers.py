@@ -12,8 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import simulations
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.containers.exit_records import Exits
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.service_versions import ServiceVersions
+from gary.core.deployments.networks.network_use import NetworkUse
+from gary.core.deployments.updates.update_records import Updates
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
+from gary.core.deployments.volumes.slot_data import SlotData
 from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.model.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
@@ -30,7 +36,8 @@ COMPARES_DECISIONS = "decisions.py"
 
 DATA_MODULES = {
     *(f"gary.core.deployments.documents.{name}" for name in ("document", "document_entries", "state")),
-    "gary.core.deployments.networks.address_holds",
+    *(f"gary.core.deployments.documents.{name}" for name in ("members", "promises")),
+    *("gary.core.deployments.networks.address_holds", "gary.core.deployments.updates.update_records"),
 }
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
@@ -43,7 +50,9 @@ REPORTS = {"verdict"}
 LOOKUPS = {"spec", "effective", "name", "value", "service", "promise", "promises_of", "by_slot"}
 IDENTITY_OF_VERSIONS = {"fingerprints", "is_current", "rolled_back"}
 """Checkers follow updates by these. ``Promises`` and ``Acknowledged`` check the outcome against images and commands."""
-DECIDED_BY_STATE = {name for name in vars(State) if not name.startswith("_")} - {
+PARTS = {"versions": ServiceVersions, "data": SlotData, "network": NetworkUse, "updates": Updates, "exits": Exits}
+DECIDED_BY_STATE = {name for kind in (State, *PARTS.values()) for name in vars(kind) if not name.startswith("_")} - {
+    *PARTS,
     *(field.name for field in fields(State)),
     *LOOKUPS,
     *IDENTITY_OF_VERSIONS,
@@ -66,7 +75,7 @@ def decision_code_in(source):
                     found.append(alias.name)
         elif isinstance(node, ast.Attribute) and node.attr in {*DECIDED_BY_STATE, "situation", "view"}:
             owner = ast.unparse(node.value).rpartition(".")[2]
-            if owner in ("state", "own") or node.attr in ("situation", "view"):
+            if owner in ("state", "own", *PARTS) or node.attr in ("situation", "view"):
                 found.append(node.attr)
     return found
 
@@ -84,6 +93,7 @@ def test_a_checker_uses_no_decision_code_of_the_product(file):
         "import gary.core.deployments.scheduling.assignment",
         "from gary.spec import has_home",
         "deployment.state.replicas",
+        "deployment.state.data.has_data(slot)",
         "deployment.situation()",
     ],
 )

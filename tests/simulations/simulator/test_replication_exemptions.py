@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.io.effects import Effect
 from gary.core.io.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
 from gary.core.nodes.cluster import Cluster as ClusterState

@@ -79,7 +79,7 @@ def test_an_upgrade_raises_the_cluster_and_neither_it_nor_a_downgrade_restarts_a
             assert {state_on(each).format for each in members} == {formats.FLOOR}
             assert {each.storage.load().needed for each in cluster.hosts} == {formats.FLOOR}
             assert (cluster.started(), is_whole(cluster, home)) == (running, True)
-            assert state_on(home).home_by_slot["db/1"].node == home.node
+            assert state_on(home).data.home_by_slot["db/1"].node == home.node
     assert safely.violations == []
 
 
@@ -225,7 +225,7 @@ def test_an_outdated_copy_does_not_send_a_database_back_to_the_host_that_it_has_
     home = database(cluster)
     install(cluster, cluster.hosts)
     cluster.run(30.0)
-    assert (database(cluster), state_on(outdated).home_by_slot["db/1"].node) == (home, home.node)
+    assert (database(cluster), state_on(outdated).data.home_by_slot["db/1"].node) == (home, home.node)
 
 
 # What else an earlier release has stored

@@ -186,7 +186,7 @@ def test_a_copy_from_before_the_group_began_again_does_not_take_over() -> None:
     (deployment,) = it.cluster.hosts[other_than(home)].agent.deployments.values()
 
     def has_holders() -> bool:
-        entries = deployment.state.group_entries.values()
+        entries = deployment.state.data.group_entries.values()
         return any((e.slots, e.sources) == (("web/1",), ("uploads",)) and len(e.nodes) == 3 for e in entries)
 
     assert cluster.run_until(has_holders, 10, 0.01)
@@ -267,7 +267,7 @@ def test_a_released_slot_that_also_reads_old_data_records_its_new_home_once() ->
     cluster.answer(host, "release", {"app": APP, "slot": "web/1"})
     cluster.run(10)
     (deployment,) = host.agent.deployments.values()
-    assert deployment.state.home_by_slot["web/1"].turn == 1
+    assert deployment.state.data.home_by_slot["web/1"].turn == 1
     assert it.host_of("web") != it.off
 
 

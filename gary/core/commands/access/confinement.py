@@ -17,7 +17,8 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.application_directory import with_planned_sources
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import State, UpdateStage
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.host.host_policy import ALL, Access, Policy, agent_ports, host_paths, host_use, published_ports
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
@@ -150,8 +151,8 @@ def _present_access(state: State) -> Iterator[str]:
     """Earlier generations count too, while their containers run or a failed update would bring them back."""
     if state.drill:
         yield f"{state.name} is a drill"
-    running = (state.promised(promise) for promises in state.active_promises.values() for promise in promises)
-    updates = (each for each in state.last_update_statuses.values() if each.stage is not UpdateStage.OVER)
+    running = (state.versions.promised(promise) for promises in state.active_promises.values() for promise in promises)
+    updates = (each for each in state.updates.last_statuses.values() if each.stage is not UpdateStage.OVER)
     earlier = (spec.service(service_of(each.slot)) for each in updates if (spec := state.specs.get(each.before)))
     for service in filter(None, (*state.services.values(), *running, *earlier)):
         if access := _host_access(state.name, service):

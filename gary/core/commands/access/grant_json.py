@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.deployments.documents.state import Grant
+from gary.core.deployments.documents.members import Grant
 from gary.model.roles import has_expired
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_is_application, engine_trouble, wait_for_first_listing
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.host.host_policy import Access
 from gary.core.images.io_requests import OfferContainer
 from gary.core.images.tickets import TicketOwner

@@ -14,7 +14,9 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import read_items
 from gary.core.commands.preconditions import engine_trouble, wait_for_first_listing
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import MemberRole, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
 from gary.core.messaging.stream_batches import BATCHES, Packer

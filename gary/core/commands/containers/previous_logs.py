@@ -16,7 +16,9 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import read_items
 from gary.core.containers.failure_logs import LINES_MAX, Failure
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import MemberRole, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, service_of, slot_order
 from gary.protocol import operations as ops
@@ -40,8 +42,8 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     service = service_of(slot)
     if state.effective is None:
         return False
-    rollback = state.rolled_back.get(service)
-    if rollback is not None and failure.fingerprint == state.fingerprints.get((rollback.origin, service)):
+    rollback = state.updates.rolled_back.get(service)
+    if rollback is not None and failure.fingerprint == state.versions.fingerprints.get((rollback.origin, service)):
         return True
     refused = (state.address_users.get(each.address, ()) for each in state.holds if each.node == node and each.problem)
     if any(user.address_claim == service for users in refused for user in users):
@@ -49,9 +51,9 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     promise = state.promise(node, slot)
     if promise is None or promise.state is PromiseState.WITHDRAWN:
         return False
-    is_well = promise.state is PromiseState.HEALTHY and state.is_current(promise)
+    is_well = promise.state is PromiseState.HEALTHY and state.versions.is_current(promise)
     is_failing = not is_well and not promise.reason_code.is_by_operator
-    return is_failing and failure.fingerprint == state.fingerprints.get((state.effective, service))
+    return is_failing and failure.fingerprint == state.versions.fingerprints.get((state.effective, service))
 
 
 def _saved_failures(here: CommandedNode, deployment: Deployment) -> Iterator[tuple[Slot, Failure]]:

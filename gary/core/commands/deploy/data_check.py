@@ -44,7 +44,7 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     _check_old_stores(here, state, after)
     for id, group in replicated_groups(after).items():
         _check_one_home(here, state, group)
-        before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
+        before, entry = replicated_groups(state).get(id), state.data.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
             continue
         slots = listed(group.writers)
@@ -59,7 +59,7 @@ def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None
     """Refuse to join slots on different hosts. Those with only anonymous volumes have no claims that would show it."""
     homes = data_nodes(state, group.writers)
     for slot, other in permutations(homes if group.joined else (), 2):
-        is_new = service_of(other) not in state.sharing.get(service_of(slot), ())
+        is_new = service_of(other) not in state.data.sharing.get(service_of(slot), ())
         if is_new and homes[slot] != homes[other] and not sources(state.services[service_of(slot)]):
             target = here.cluster.display_name(homes[other])
             hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", state.name, slot, target)
@@ -68,10 +68,10 @@ def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None
 
 def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
     """Refuse a new mount of a volume that Gary 0.14 may have left in a store."""
-    locations = state.locations
-    added = {name for each in after.services.values() for name in after.locations.names_used(each)}
+    locations = state.data.locations
+    added = {name for each in after.services.values() for name in after.data.locations.names_used(each)}
     added.difference_update(*map(locations.names_used, state.services.values()))
-    for entry in state.group_entries.values():
+    for entry in state.data.group_entries.values():
         homes = () if entry.record.is_ended or entry.has_no_others else all_copies(state)
         had = {name for home in homes if home.slot in entry.slots for name in locations.names(home.sources)}
         for name in sorted(added & had.difference(locations.names(entry.sources or ()))):
@@ -85,7 +85,7 @@ def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
 
 
 def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:
-    needed, nodes, name_of = after.locations.needed_by(slot), volume_nodes(after, slot), here.cluster.display_name
+    needed, nodes, name_of = after.data.locations.needed_by(slot), volume_nodes(after, slot), here.cluster.display_name
     if nodes <= volume_nodes(state, slot):
         return
     data = described(needed, name_of)
@@ -94,8 +94,8 @@ def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot)
     if len(nodes) < 2:
         return
     names = {claim.name for claim in needed}
-    users = ((each, claim) for each in state.current_replicas for claim in state.locations.needed_by(each))
-    movable = ((each, c.node) for each, c in users if c.name in names and c.node in nodes and state.has_data(each))
+    users = ((each, claim) for each in state.current_replicas for claim in state.data.locations.needed_by(each))
+    movable = ((each, c.node) for each, c in users if c.name in names and c.node in nodes and state.data.has_data(each))
     hint = "first deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
     if found := next(movable, None):
         target = name_of(min(nodes - {found[1]}))
@@ -107,6 +107,6 @@ def _anonymous_node(state: State, slot: Slot) -> NodeId:
     """Return the node with the slot's anonymous volumes, if any, even while it is stopped or scaled down."""
     if promises := state.active_promises.get(slot):
         return promises[0].node if promises[0].has_anonymous_data else ""
-    has_no_others = state.has_data(slot) and not sources(state.services[service_of(slot)])
-    has_volumes = has_no_others or slot in state.adopted or slot in stopped_slots(state)
+    has_no_others = state.data.has_data(slot) and not sources(state.services[service_of(slot)])
+    has_volumes = has_no_others or slot in state.data.adopted or slot in stopped_slots(state)
     return next(iter(where(state, slot)), "") if has_volumes else ""

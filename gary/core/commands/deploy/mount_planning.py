@@ -214,7 +214,7 @@ def max_rooms(here: CommandedNode, state: State | None) -> list[AvailableResourc
     cluster, rooms = here.cluster, []
     for node in sorted(cluster.alive):
         if (profile := cluster.profile(node)) is not None:
-            kept = () if state is None else map(state.promised, state.promises_of(node))
+            kept = () if state is None else map(state.versions.promised, state.promises_of(node))
             rooms.append(deploy_warnings.max_free_capacity(profile, filter(None, kept)))
     return rooms
 

@@ -93,7 +93,7 @@ def _recorded(state: State, spec: Spec, named: Collection[str]) -> dict[str, str
         for name in sorted(staying.intersection(_names(unit))):
             group = before[name].group
             if group in before.keys() - staying:
-                group = min(staying & state.sharing[name])
+                group = min(staying & state.data.sharing[name])
             recorded |= {other: group for other in _names(unit) if other == name or other not in before}
     return recorded
 
@@ -164,7 +164,7 @@ class _Planner:
             for mount in written_data(service):
                 imprints = self._around.found.imprints.get(mount.beside or host_path_of(mount), {})
                 having = frozenset(node for node, imprint in imprints.items() if imprint != EMPTY)
-                if having and not state.locations.claims_to((source_of(mount),), "1"):
+                if having and not state.data.locations.claims_to((source_of(mount),), "1"):
                     yield having
 
     def notes(self, spec: Spec, named: Collection[str]) -> Iterator[str]:

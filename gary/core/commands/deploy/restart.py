@@ -12,7 +12,8 @@ from gary.core.commands.deploy.kept_containers import check_containers_are_kept
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
 from gary.model.reasons import ReasonCode
@@ -48,5 +49,5 @@ async def restart(here: CommandedNode, command: Command, deployment: Deployment)
 
 
 def _has_completed(state: State, promise: Promise) -> bool:
-    is_done = promise.reason_code is ReasonCode.COMPLETED and state.is_current(promise)
+    is_done = promise.reason_code is ReasonCode.COMPLETED and state.versions.is_current(promise)
     return is_done or state.has_completed(promise.slot, promise.node)

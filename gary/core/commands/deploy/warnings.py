@@ -114,7 +114,7 @@ def anonymous_volume_warnings(state: State, spec: Spec, adopted: Iterable[Slot])
 
     ``adopted``: the slots that get such volumes from Docker Compose.
     """
-    names = {*map(service_of, (*state.adopted, *adopted)), *services_with_anonymous_data(state)}
+    names = {*map(service_of, (*state.data.adopted, *adopted)), *services_with_anonymous_data(state)}
     unwritten = {service_of(promise.slot) for promise in state.promises if promise.is_unwritten}
     names.update(
         service.name

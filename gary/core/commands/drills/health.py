@@ -11,7 +11,7 @@ from gary.core.commands.replies import status_json
 from gary.core.commands.replies.convergence import is_converged
 from gary.core.deployments.backups import restores
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.tasks import TaskFailed
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import describe

@@ -25,7 +25,9 @@ def needs_volumes(state: State, service: Service, pin: Pin | None) -> bool:
     before = state.services.get(service.name)
     if before is None or (before.image, before.pin) != (service.image, pin):
         return True
-    has_run = any(service_of(p.slot) == service.name and p.once_healthy and state.is_current(p) for p in state.promises)
+    has_run = any(
+        service_of(p.slot) == service.name and p.once_healthy and state.versions.is_current(p) for p in state.promises
+    )
     return not has_run or {mount.target for mount in before.mounts} != {mount.target for mount in service.mounts}
 
 

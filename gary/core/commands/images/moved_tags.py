@@ -52,7 +52,7 @@ def _has_data(state: State, service: Service) -> bool:
     """
     written = (mount for mount in service.mounts if not mount.read_only and mount.target not in service.exclude_data)
     promises = (each for each in state.promises if each.has_anonymous_data or each.is_stopped)
-    anonymous = (*state.adopted, *(promise.slot for promise in promises if not promise.is_unwritten))
+    anonymous = (*state.data.adopted, *(promise.slot for promise in promises if not promise.is_unwritten))
     return (
         bool(sources(service))
         or any(mount.type in (MountType.VOLUME, MountType.BIND) and not is_system_path(mount) for mount in written)

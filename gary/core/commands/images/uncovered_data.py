@@ -62,7 +62,11 @@ def _has_anonymous_data(state: State, service: Service, declared: Sequence[str] 
     before = state.services.get(service.name)
     if before is None or (before.image, _targets(before)) != (service.image, _targets(service)):
         return None
-    ran = [p for p in state.promises if service_of(p.slot) == service.name and p.once_healthy and state.is_current(p)]
+    ran = [
+        p
+        for p in state.promises
+        if service_of(p.slot) == service.name and p.once_healthy and state.versions.is_current(p)
+    ]
     return any(promise.has_anonymous_data for promise in ran) if ran else None
 
 

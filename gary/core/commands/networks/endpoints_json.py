@@ -7,7 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.replies.slot_json import reported_container
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.traffic_targets import host_rank, reachable
 from gary.core.deployments.scheduling.assignment import current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 
 def overview(state: State, shared: Shared) -> list[NetworkRow]:
     """Return a status row for each network of the application."""
-    external = {network.name: network.external_name for network in state.shared}
+    external = {network.name: network.external_name for network in state.network.shared}
     found: list[NetworkRow] = []
-    for name in sorted({*state.networks, *external}):
+    for name in sorted({*state.network.own, *external}):
         document, called = (shared[name].state, DEFAULT_NETWORK) if name in shared else (state, name)
-        addresses = document.allocation.ranges.get(called)
+        addresses = document.network.allocation.ranges.get(called)
         found.append(
             {
                 "name": name,
@@ -42,8 +42,8 @@ def overview(state: State, shared: Shared) -> list[NetworkRow]:
 def names(state: State, view: ClusterView) -> list[NameRow]:
     """Return the DNS names in the deployment's own networks, with their addresses."""
     found: list[NameRow] = []
-    for network in state.networks:
-        if not state.allocation.subnets(network):
+    for network in state.network.own:
+        if not state.network.allocation.subnets(network):
             continue
         services, hosts = services_in(state, view, network).values(), host_names_in(state, view, network)
         owners = _owners(state, services) if state.is_network else None
@@ -56,7 +56,7 @@ def names(state: State, view: ClusterView) -> list[NameRow]:
 
 def _owners(state: State, services: Iterable[NetworkService]) -> Mapping[str, str]:
     """Map each IP address in a shared network to the application that uses it, or to an empty string if unknown."""
-    addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), attached_applications(state)
+    addresses, applications = state.network.allocation.addresses(DEFAULT_NETWORK), attached_applications(state)
     at = ((addresses.get((endpoint.node, endpoint.slot), ""), endpoint) for endpoint in state.guests)
     containers = {address: applications.get(endpoint.application_id, "") for address, endpoint in at}
     return containers | {service.virtual: service.application for service in services}
@@ -66,7 +66,9 @@ def nodes_with_networked_containers(state: State, view: ClusterView) -> set[Node
     """Return the live nodes that run containers which should be attached to a private network."""
     promises = (promise for active in state.active_promises.values() for promise in active)
     return {
-        assigned.node for assigned in promises if assigned.node in view.alive and networks_of(state.promised(assigned))
+        assigned.node
+        for assigned in promises
+        if assigned.node in view.alive and networks_of(state.versions.promised(assigned))
     }
 
 

@@ -32,14 +32,14 @@ async def network(here: CommandedNode, command: Command, deployment: Deployment)
         "name": deployment.name,
         "key": state.effective.instance,
         "services": _shared_services(state, deployment.view()),
-        "has_proxy": state.has_proxy,
+        "has_proxy": state.network.has_proxy,
         "domains": _shared_domains(state),
     }
 
 
 def _shared_services(state: State, view: ClusterView) -> list[AttachedService]:
     """Return the services attached to a shared network, each with its application and its DNS aliases."""
-    if DEFAULT_NETWORK not in state.allocation.ranges:
+    if DEFAULT_NETWORK not in state.network.allocation.ranges:
         return []
     return [
         {

@@ -12,7 +12,7 @@ from gary.core.commands.nodes.stuck_handovers import explain_stuck
 from gary.core.commands.replication.node_removal import check_may_leave, groups_without
 from gary.core.commands.volumes.release_data import check_no_data_left_behind, slots_with_data_on
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import Promise
+from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import refusal_to_take
 from gary.core.deployments.volumes.home_records import release

@@ -16,7 +16,7 @@ from gary.core.commands.nodes.stuck_handovers import explain_declined
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replies.update_json import services_being_updated
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.scheduling.handover import has_replacement
 from gary.core.deployments.scheduling.rebalancing import Relocation, Rooms, advertised_relocations, violations

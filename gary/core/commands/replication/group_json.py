@@ -59,7 +59,7 @@ class GroupJson:
         """Return for how long a copy may have been missing writes, going by the member that knows best."""
         known = [snapshot, *(each for report in survey.reports.values() for each in report.snapshots)]
         current_s = max(each.current_s or each.taken_s for each in known if each.position == snapshot.position)
-        entry, taken_s = self._state.group_entries.get(survey.id), {each.position: each.taken_s for each in known}
+        entry, taken_s = self._state.data.group_entries.get(survey.id), {each.position: each.taken_s for each in known}
         replaced_s = replaced_at_s(survey.record, entry, taken_s, snapshot.position)
         return max(0, round(self._now_s - min(current_s, replaced_s)))
 

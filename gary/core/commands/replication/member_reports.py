@@ -7,7 +7,7 @@ import math
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.replication.failover.protocol import Position, Record, first_term
 from gary.core.replication.failover.records import LiveStage, decode_position, decode_record, encode_record, short_id
 from gary.core.replication.operations import DATA_MISSING, GroupOperation, Phase

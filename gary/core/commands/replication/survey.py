@@ -103,11 +103,11 @@ async def survey(here: CommandedNode, deployment: Deployment) -> list[Survey]:
     for id, slots in _slots_by_group(state).items():
         reports = _reports_about(here, id, answers) | ({here.node: own_report(own[id])} if id in own else {})
         records = [report.record for report in reports.values()]
-        records += [state.group_entries[id].record] if id in state.group_entries else []
+        records += [state.data.group_entries[id].record] if id in state.data.group_entries else []
         record = max(records, key=lambda record: record.rank, default=Record())
         spec = replicated_groups(state).get(id)
         # After a removal and a new deploy, the document has no entry until the home has returned.
-        is_resumed = id not in state.group_entries and bool(record.voters) and not record.is_ended
+        is_resumed = id not in state.data.group_entries and bool(record.voters) and not record.is_ended
         surveys.append(Survey(id, slots, spec, is_replicating(state, id) or is_resumed, record, reports))
     return surveys
 
@@ -127,7 +127,7 @@ async def survey_all(here: CommandedNode) -> dict[Deployment, list[Survey]]:
 def _slots_by_group(state: State) -> dict[str, tuple[Slot, ...]]:
     """Return the slots of the groups in the spec, followed by those of former groups."""
     current = {id: spec.slots for id, spec in replicated_groups(state).items()}
-    return current | {id: entry.slots for id, entry in state.group_entries.items() if id not in current}
+    return current | {id: entry.slots for id, entry in state.data.group_entries.items() if id not in current}
 
 
 def _reports_about(
@@ -175,7 +175,7 @@ def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey 
         each for each in surveys if each.spec is None and each.is_active and index_of(each.name) == (index or "1")
     )
     written = set(sources(service))
-    found = next((each for each in ending if written & stored_sources(state, state.group_entries[each.id])), None)
+    found = next((each for each in ending if written & stored_sources(state, state.data.group_entries[each.id])), None)
     if found is not None and would_split(state, found.id):
         message = f"cannot promote {name}: since the last deploy, a service also needs data that is not in this copy"
         raise CommandError(ErrorCode.CONFLICT, message, shell_command("first run: gary rollback {}", state.name))

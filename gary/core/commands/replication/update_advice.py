@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.volumes.data_mounts import share_data
 from gary.model.identity import Slot

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from gary.core.commands.replies import job_json, update_json
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.scheduling.assignment import (
     assignment_of,
@@ -34,7 +35,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
         if (
             len(live) != 1
             or not is_believed_healthy(live[0], view)
-            or not (state.is_current(live[0]) or is_update_after_run(state, live[0]))
+            or not (state.versions.is_current(live[0]) or is_update_after_run(state, live[0]))
             or live[0].yielding
             or live[0].reason_code is ReasonCode.STARTED
             or (service_of(slot) in to_complete and not job_json.has_completed(state, live[0]))

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.status.problems import is_completed_and_unassigned
@@ -33,7 +34,7 @@ def names(state: State) -> set[str]:
 
 def has_completed(state: State, promise: Promise) -> bool:
     """Whether the replica's container has exited successfully and will not be restarted."""
-    status = state.terminal_status_of(promise)
+    status = state.exits.status_of(promise)
     return promise.reason_code is ReasonCode.COMPLETED if status is None else not status.reason
 
 
@@ -73,6 +74,6 @@ def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> JobPro
     if promise.state is not PromiseState.FAILING or promise.generation != state.effective:
         return {}
     return {
-        "job": "failed" if state.terminal_status_of(promise) else "failing",
+        "job": "failed" if state.exits.status_of(promise) else "failing",
         "exit_code": exit_code_of(promise.reason),
     }

@@ -36,9 +36,12 @@ def local_replicas(here: CommandedNode, deployment: Deployment) -> list[Reported
     """Return this node's running replicas, healthy or not."""
     state, containers = deployment.state, deployment.local_slots.containers()
     found: list[ReportedReplica] = []
-    shared, names = here.networks.shared(state), {network.name: network.external_name for network in state.shared}
+    shared, names = (
+        here.networks.shared(state),
+        {network.name: network.external_name for network in state.network.shared},
+    )
     for promise in state.promises_of(here.node):
-        service, container = state.promised(promise), promised_container(state, containers, promise)
+        service, container = state.versions.promised(promise), promised_container(state, containers, promise)
         if service is None or container is None or container.state is not ContainerState.RUNNING:
             continue
         is_process = here.engines.runtime_of(container.id) == RuntimeName.PROCESS

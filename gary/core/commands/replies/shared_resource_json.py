@@ -26,7 +26,7 @@ def attached_containers(state: State, view: ClusterView) -> list[SharedEndpoint]
 def network(state: State, view: ClusterView, names: Naming) -> NetworkField:
     if not state.is_network:
         return {}
-    addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), attached_applications(state)
+    addresses, applications = state.network.allocation.addresses(DEFAULT_NETWORK), attached_applications(state)
     containers: list[AttachedContainer] = [
         {
             "application": applications.get(guest.application_id),

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from gary import spec as specs
 from gary.core.commands.replies import job_json
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -109,7 +110,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
         "node": promise.node,
         "node_name": names(promise.node),
         "generation": state.number(promise.generation),
-        "current": state.is_current(promise),
+        "current": state.versions.is_current(promise),
         "reason": "; ".join(reason for reason in reasons if reason),
         "reason_code": code_of(reason).value,
         "restarts": restarts,
@@ -121,7 +122,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
 
 def _node_errors(state: State, promise: Promise, report: ReportReply) -> list[str]:
     """Return the node's reported errors that affect this replica. A Docker outage does not affect a plain process."""
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     is_process = service is not None and service.runtime is specs.RuntimeName.PROCESS
     return [
         error

@@ -14,7 +14,8 @@ from gary.core.commands.replies import job_json, update_json
 from gary.core.commands.replies.address_json import address_rows
 from gary.core.commands.replies.shared_resource_json import network
 from gary.core.commands.replies.slot_json import limit_unassigned, missing, slot_rows
-from gary.core.deployments.documents.state import MemberRole, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import (
     assignments,
     current_assignments,
@@ -62,7 +63,7 @@ def status(
     unlisted = wanted - Counter(map(service_of, situation))
     holders = [assignment.holder for assignment in situation.values() if assignment.holder is not None]
     healthy = Counter(service_of(holder.slot) for holder in holders if is_believed_healthy(holder, view))
-    updated = Counter(service_of(holder.slot) for holder in holders if state.is_current(holder))
+    updated = Counter(service_of(holder.slot) for holder in holders if state.versions.is_current(holder))
     done = {slot for slot, assignment in situation.items() if is_completed_and_unassigned(state, assignment)}
     healthy.update(map(service_of, done))
     updated.update(map(service_of, done))
@@ -105,7 +106,7 @@ def status(
         "domains": domain_rows(state),
         "failures": sorted(failures, key=lambda failure: -failure["at"]),
         "updates": update_json.updates(state, view),
-        "rolled_back_from": next((stamp(rollback.origin) for rollback in state.rolled_back.values()), None),
+        "rolled_back_from": next((stamp(rollback.origin) for rollback in state.updates.rolled_back.values()), None),
         "unlisted": dict(unlisted),
         "ingress": [
             {"service": service.name, "port": port.host, "protocol": port.protocol, "entries": bool(service.entries)}

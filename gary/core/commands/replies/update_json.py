@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from gary.core.deployments.documents.state import PromiseState, State, UpdateStage
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.memory_waits import RoomOf
 from gary.core.deployments.updates.choose_settings import plan, reason_to_stop_first
 from gary.core.deployments.updates.rollbacks import due_rollback
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.core.deployments.updates.start_first import lack_of_memory
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model.identity import NodeId, service_of
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container
@@ -52,7 +54,9 @@ def current_container_first(state: State, node: NodeId, containers: Iterable[Con
 
     A replica can have two containers during an update. The current one is the one to display and to connect to.
     """
-    promised = {p.slot: state.fingerprints.get((p.generation, service_of(p.slot))) for p in state.promises_of(node)}
+    promised = {
+        p.slot: state.versions.fingerprints.get((p.generation, service_of(p.slot))) for p in state.promises_of(node)
+    }
     return sorted(containers, key=lambda container: container.labels.fingerprint != promised.get(container.labels.slot))
 
 
@@ -68,12 +72,12 @@ def services_being_updated(state: State, view: ClusterView) -> set[str]:
 
 def updates(state: State, view: ClusterView) -> list[UpdateRow]:
     """Return a status row for each service whose update is in progress, has failed or was rolled back."""
-    names = sorted((services_being_updated(state, view) | state.rolled_back.keys()) & state.services.keys())
+    names = sorted((services_being_updated(state, view) | state.updates.rolled_back.keys()) & state.services.keys())
     return [_update(state, view, state.services[name]) for name in names]
 
 
 def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
-    failed, rollback = failed_updates(state, view, service), state.rolled_back.get(service.name)
+    failed, rollback = failed_updates(state, view, service), state.updates.rolled_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
     is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
     is_under_way = not is_paused and _has_update_in_progress(state, view, service)
@@ -81,7 +85,7 @@ def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
         kept = (
             p for slot, promises in state.active_promises.items() if service_of(slot) == service.name for p in promises
         )
-        is_back = all(state.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
+        is_back = all(state.versions.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
         phase = "rolled back" if is_back else "rolling back"
         reason = rollback.reason + (f"; the previous version also fails: {reason}" if failed else "")
     elif is_paused:

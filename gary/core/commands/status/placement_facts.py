@@ -128,7 +128,11 @@ def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
     without: dict[NodeId, ClusterView] = {}
     for slot, assignment in current_assignments(state, view).items():
         holder, service = assignment.holder, state.service(slot)
-        if holder is None or service is None or (state.has_completed(slot, holder.node) and not state.has_data(slot)):
+        if (
+            holder is None
+            or service is None
+            or (state.has_completed(slot, holder.node) and not state.data.has_data(slot))
+        ):
             continue
         if holder.node in view.unwritable:  # It cannot announce that it has handed the slot over.
             holder = next((p for p in live_promises(state, view, slot) if p.node not in view.unwritable), holder)
@@ -142,7 +146,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
             "group": group_of(state, slot),
             "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
-            "has_data": is_written or bool(sources(service)) or slot in state.bound_by_adoption,
+            "has_data": is_written or bool(sources(service)) or slot in state.data.bound_by_adoption,
             "memory": _memory(memory_need(state, slot)),
         }
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from gary.core.commands.replies import update_json
 from gary.core.commands.replies.replica_addresses import port_rows
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import Slot

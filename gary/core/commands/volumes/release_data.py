@@ -14,7 +14,8 @@ from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.scheduling.grades import Grade
@@ -94,7 +95,7 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
 def _check_movable(here: CommandedNode, state: State, slot: Slot, to: NodeId) -> None:
     service = state.service(slot)
     name = here.cluster.display_name(to)
-    if service is None or not state.has_data(slot):
+    if service is None or not state.data.has_data(slot):
         message = f"cannot move {slot}: it has no data that binds it to a node"
         raise CommandError(
             ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"

@@ -128,10 +128,12 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
         runs_here = state.wants(slot) and any(p.slot == slot for p in state.promises_of(node))
         return [slot] if runs_here or node in where(state, slot) else []
     # A volume that no service mounts any more is still needed by the slots that wrote it last.
-    claims = [c for c in state.locations.newest() if c.node == node and volume.name in names_of((c.name,), state.name)]
+    claims = [
+        c for c in state.data.locations.newest() if c.node == node and volume.name in names_of((c.name,), state.name)
+    ]
     stored = (each for each in stored_data(state).values() if claims and each.node == node)
     former = {each.slot for each in stored if volume.name in names_of(each.sources, state.name)}
-    needed = ((slot, claim) for slot in state.current_replicas for claim in state.locations.needed_by(slot))
+    needed = ((slot, claim) for slot in state.current_replicas for claim in state.data.locations.needed_by(slot))
     users = {
         slot for slot, claim in needed if claim.node == node and volume.name in names_of((claim.name,), state.name)
     }

@@ -11,7 +11,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.backups.backup_records import RestoreRecord
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.replication.replicated_groups import group_with, is_replicating
 from gary.model.identity import NodeId, Slot, service_of, slot_order

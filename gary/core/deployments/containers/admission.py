@@ -15,7 +15,8 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
@@ -69,7 +70,7 @@ class SlotAdmission:
         service = state.service(slot)
         if service is None or not state.wants(slot):
             return "the slot is no longer part of the deployment", room
-        if not state.is_understood(slot):
+        if not state.versions.is_understood(slot):
             return "the node's Gary version does not support this service", room
         own = state.promise(self._node.node, slot)
         if own is not None and own.state is not PromiseState.WITHDRAWN:
@@ -133,7 +134,7 @@ class SlotAdmission:
             return None
         serving = filter(may_have_traffic, self._containers().get(slot, ()))
         fingerprints = {container.labels.fingerprint for container in serving}
-        generation = state.generation_of(slot, fingerprints)
+        generation = state.versions.generation_of(slot, fingerprints)
         if generation is None or generation.instance != state.effective.instance:
             return None
         return None if generation == state.effective else generation
@@ -152,9 +153,9 @@ class SlotAdmission:
                 self._node.advertising.is_leaving or self._node.node in state.failed_at(slot)
             )
             is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
-            if service is None or not is_open or not state.is_understood(slot):
+            if service is None or not is_open or not state.versions.is_understood(slot):
                 continue
-            if state.is_replicated_from_elsewhere(self._node.node, slot):
+            if state.data.is_replicated_from_elsewhere(self._node.node, slot):
                 continue
             fits = not (own and own.old_run) and any(
                 c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)

@@ -115,7 +115,7 @@ class Drains:
     def _has_proxy(self) -> bool:
         """Whether a cluster socket may list the deployment's containers."""
         shared = self._node.networks.shared(self._network_state()).values()
-        return self._sync.state.has_proxy or any(network.state.has_proxy for network in shared)
+        return self._sync.state.network.has_proxy or any(network.state.network.has_proxy for network in shared)
 
     def when_replicated(self, until_s: float) -> Wait:
         """Return a function that tells whether all live members have stored the current document.
@@ -147,7 +147,7 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
     slot = container.labels.slot
     own = state.promise(view.node, slot)
     if own is not None and serves(own):
-        service = state.promised(own)
+        service = state.versions.promised(own)
         return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
     service = state.service(slot)
     if not container.labels.wiring and not (service and service.floating_addresses):

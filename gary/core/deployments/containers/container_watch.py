@@ -16,7 +16,8 @@ from gary.core.deployments.containers.reconciler import (
 from gary.core.deployments.containers.restart_backoff import RestartState, observe, reset, settles_at_s
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -57,7 +58,7 @@ class ContainerWatch:
                 self._restart_states.pop(promise.slot, None)  # The container is not due to run.
                 continue
             restart_state = self._restart_states.get(promise.slot, RestartState())
-            terminal_status = state.terminal_status_of(promise) if restart_state == RestartState() else None
+            terminal_status = state.exits.status_of(promise) if restart_state == RestartState() else None
             known = (
                 restart_state
                 if terminal_status is None
@@ -103,7 +104,7 @@ class ContainerWatch:
         return stopped
 
     def _has_data(self, state: State, promise: Promise, container: Container | None) -> bool:
-        service = state.promised(promise)
+        service = state.versions.promised(promise)
         if container is None or service is None:
             return False
         return bool(container.anonymous_volumes) or works_with_data(
@@ -130,7 +131,7 @@ class ContainerWatch:
         slot, wanted = promise.slot, state.service(promise.slot)
         policies = {
             wanted_fingerprint(state, slot): None if wanted is None else wanted.restart,
-            state.fingerprints.get((promise.generation, service_of(slot))): restart_policy(state, promise),
+            state.versions.fingerprints.get((promise.generation, service_of(slot))): restart_policy(state, promise),
         }
         for container in containers.get(slot, ()):
             policy = policies.get(container.labels.fingerprint)
@@ -143,7 +144,7 @@ class ContainerWatch:
 
 def _is_unfinished_job(state: State, promise: Promise) -> bool:
     """Whether the promised container is meant to run once, and its end is not recorded yet."""
-    service = state.promised(promise)
-    if service is None or state.spec is None or service.schedule or state.terminal_status_of(promise) is not None:
+    service = state.versions.promised(promise)
+    if service is None or state.spec is None or service.schedule or state.exits.status_of(promise) is not None:
         return False
     return is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE

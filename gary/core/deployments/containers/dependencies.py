@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from gary.core.deployments.containers.reconciler import Containers
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
@@ -33,7 +34,7 @@ def awaited(state: State, view: ClusterView, slot: Slot, ignored: str = "") -> s
     A service that is being rolled back does not wait for its dependencies. Nor is the service ``ignored`` awaited.
     """
     service = state.service(slot)
-    if service is None or not service.depends_on or service.name in state.rolled_back:
+    if service is None or not service.depends_on or service.name in state.updates.rolled_back:
         return ""
     return next((reason for name, reason in _all_unmet(state, view, service.name).items() if name != ignored), "")
 
@@ -73,7 +74,7 @@ def awaited_stop(state: State, hook: Slot, containers: Callable[[], Containers])
     owner = state.services.get(owner_of(service_of(hook)))
     if owner is None or state.effective is None or not exclusive_hook(owner):
         return ""
-    wanted = state.fingerprints[state.effective, owner.name]
+    wanted = state.versions.fingerprints[state.effective, owner.name]
     for slot, present in containers().items():
         is_old = any(each.state is ContainerState.RUNNING and each.labels.fingerprint != wanted for each in present)
         if is_old and service_of(slot) == owner.name:
@@ -84,7 +85,7 @@ def awaited_stop(state: State, hook: Slot, containers: Callable[[], Containers])
 def has_been_healthy(state: State, own: Promise) -> bool:
     """Whether the slot has been healthy on any node. An earlier rollout of the same version does not count."""
     for promise in state.by_slot.get(own.slot, ()):
-        is_same_rollout = state.is_current(promise) and promise.generation.order >= own.generation.order
+        is_same_rollout = state.versions.is_current(promise) and promise.generation.order >= own.generation.order
         if promise.once_healthy and (is_same_rollout or promise.state is not PromiseState.WITHDRAWN):
             return True
     return False
@@ -106,8 +107,10 @@ def is_start_awaited(state: State, slot: Slot) -> bool:
 
 def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) -> str:
     assignment = assignment_of(state, view, slot)
-    holder = assignment.holder if assignment.holder is not None and state.is_current(assignment.holder) else None
-    status = state.last_terminal_statuses.get(slot)
+    holder = (
+        assignment.holder if assignment.holder is not None and state.versions.is_current(assignment.holder) else None
+    )
+    status = state.exits.last.get(slot)
     if status is not None and state.has_completed(slot, status.node):
         return ""
     if holder is not None and _has_reached(holder, view, dependency.condition):

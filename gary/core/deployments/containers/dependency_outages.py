@@ -18,7 +18,8 @@ from gary.core.deployments.containers.dependencies import has_been_healthy, wait
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.containers.restart_backoff import RestartState, reset
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.replication.replicated_groups import group_with
@@ -97,7 +98,7 @@ class DependencyOutages:
                 continue
             if not service.depends_on and not awaits_dependencies(own.reason):
                 continue
-            client, fingerprint = before.get(own.slot), state.fingerprints.get((own.generation, service.name))
+            client, fingerprint = before.get(own.slot), state.versions.fingerprints.get((own.generation, service.name))
             if client is None or client.fingerprint != fingerprint:
                 client = _Client(fingerprint, may_wait=client is None, wait_until=now + WAIT_S)
             self._clients[own.slot] = client
@@ -129,7 +130,7 @@ class DependencyOutages:
         if restarts is None or not restarts.completed or not restarts.reason:
             client.failed_at = None
             return
-        if client.failed_at is None and state.terminal_status_of(own) is None:
+        if client.failed_at is None and state.exits.status_of(own) is None:
             is_stopped = container is None or container.is_stopped_by_hand or self._was_stopped(container)
             client.failed_at = None if is_stopped else now
         if not awaits_dependencies(restarts.reason):
@@ -184,7 +185,7 @@ def _best_replica(state: State, view: ClusterView, name: str) -> tuple[_Stage, S
 
 
 def _slot_stage(state: State, view: ClusterView, slot: Slot) -> _Stage:
-    status = state.last_terminal_statuses.get(slot)
+    status = state.exits.last.get(slot)
     if status is not None and state.has_completed(slot, status.node):
         return _Stage.UP
     if live := live_promises(state, view, slot):

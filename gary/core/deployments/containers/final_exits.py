@@ -5,9 +5,11 @@ With this record a finished job does not run again after an agent restart, or on
 
 from __future__ import annotations
 
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import awaits_dependencies
@@ -23,14 +25,14 @@ def record_terminal_status(
     """
     slot, recorded, last = (
         promise.slot,
-        state.terminal_status_of(promise),
-        state.last_terminal_statuses.get(promise.slot),
+        state.exits.status_of(promise),
+        state.exits.last.get(promise.slot),
     )
     if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
         if last is not None and last.fingerprint:
             _write(state, promise.node, slot, "", "", draft)
         return
-    fingerprint = state.fingerprints.get((promise.generation, service_of(slot)))
+    fingerprint = state.versions.fingerprints.get((promise.generation, service_of(slot)))
     is_news = recorded is None or (
         awaits_dependencies(restart_state.reason) and recorded.reason != restart_state.reason
     )
@@ -42,7 +44,7 @@ def record_terminal_status(
 
 def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
     """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status."""
-    if slot in state.last_terminal_statuses:
+    if slot in state.exits.last:
         is_done = state.has_completed(slot, node)
         _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
 
@@ -54,5 +56,5 @@ def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot,
 
 
 def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
-    last = state.last_terminal_statuses.get(slot)
+    last = state.exits.last.get(slot)
     draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

@@ -17,7 +17,8 @@ import math
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.volumes.data_moves import as_paused
@@ -77,7 +78,7 @@ class Freezer:
             slot, run = container.labels.slot, self._run_of(container)
             if (promise := state.promise(here.node, slot)) is None:
                 continue
-            service = state.promised(promise) or Service("")
+            service = state.versions.promised(promise) or Service("")
             if slot in self._leases and container.state is ContainerState.RUNNING:
                 self._seen.add(container.id)
                 is_found_paused = container.is_paused and container.id not in seen_before
@@ -218,7 +219,7 @@ class Freezer:
         # An orderly stop thaws a container, also one that an operator had paused before its lease expired.
         if run is None or not (run.is_frozen or container.is_paused) or not run.writes_outside:
             return False
-        is_deposed = self._leases.get(slot) is LeaseState.LOST or state.is_replicated_from_elsewhere(
+        is_deposed = self._leases.get(slot) is LeaseState.LOST or state.data.is_replicated_from_elsewhere(
             self._node.node, slot
         )
         return is_deposed or bool(run.is_suspended)

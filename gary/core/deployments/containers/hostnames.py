@@ -16,7 +16,8 @@ from collections.abc import Mapping
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import compose_name, container_name
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import all_copies, stored_data
 from gary.core.deployments.volumes.home_nodes import works_with_data
 from gary.core.deployments.volumes.hostname_records import ASSUMED, HostnameRecord
@@ -33,15 +34,15 @@ def assume_hostname(state: State, node: NodeId, slot: Slot, draft: Draft) -> Non
         return
     homes = {home.node for home in all_copies(state) if home.slot == slot}
     ran = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy or promise.node in homes]
-    home = stored_data(state).get(slot) if state.has_data(slot) else None
+    home = stored_data(state).get(slot) if state.data.has_data(slot) else None
     last = max(ran, key=lambda promise: (home is not None and promise.node == home.node, promise.claim), default=None)
     if not works_with_data(state, slot, service, {slot} if last is not None and last.has_anonymous_data else ()):
         return
     if last is not None:
-        name = container_name(state.name, slot, last.node, specs.fingerprint(state.promised(last) or service))
+        name = container_name(state.name, slot, last.node, specs.fingerprint(state.versions.promised(last) or service))
     elif home is not None:
         name = container_name(state.name, slot, home.node, specs.fingerprint(service))
-    elif state.has_data(slot):
+    elif state.data.has_data(slot):
         name = compose_name(state.name, slot)
     else:
         return  # Without a home record, nothing tells whether an older version has left data on this host.
@@ -53,10 +54,10 @@ def follow_hostname(state: State, promise: Promise, container: Container, anonym
 
     ``anonymous``: the slots with anonymous volumes on this host.
     """
-    slot, service = promise.slot, state.promised(promise)
+    slot, service = promise.slot, state.versions.promised(promise)
     if service is None or container.hostname == state.hostname_of(slot):
         return
-    is_winner = state.active_promises[slot][0] is promise and not state.is_superseded(promise)
+    is_winner = state.active_promises[slot][0] is promise and not state.data.is_superseded(promise)
     is_kept = slot in state.hostnames or works_with_data(state, slot, service, anonymous)
     if is_winner and is_kept and has_default_hostname(service) and is_hostname(container.hostname):
         set_hostnames(state, promise.node, {slot: container.hostname}, draft)

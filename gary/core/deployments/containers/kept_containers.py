@@ -14,7 +14,8 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.node_interface import MemberNode
@@ -67,7 +68,7 @@ class KeptContainers:
             return False
         if self._node.advertising.is_leaving or own.generation.instance in state.removed:
             return False
-        if home_of(state, slot) not in ("", own.node) or state.is_superseded(own):
+        if home_of(state, slot) not in ("", own.node) or state.data.is_superseded(own):
             return False
         later = (each for each in state.by_slot[slot] if each.claim > own.claim)
         if any(each.old_run or each.state is not PromiseState.WITHDRAWN for each in later):
@@ -118,7 +119,7 @@ class KeptContainers:
 
     def with_owner(self, state: State, stated: Promise, container: Container) -> Promise:
         """Restart a sidecar that is in the network of its owner's old run. Otherwise it would be replaced."""
-        service = state.promised(stated)
+        service = state.versions.promised(stated)
         owner = state.promise(stated.node, network_owner(state, stated.slot, service))
         if service is None or owner is None or not owner.old_run:
             return stated
@@ -133,7 +134,7 @@ class KeptContainers:
         marked = [each for each in state.promises if (each.old_run or each.slot in self.stopped) and each.node == node]
         for own in (each for each in marked if each.state is PromiseState.WITHDRAWN):
             kept = (each for each in engines.containers(self._id) if each.id == self.stopped.get(own.slot))
-            mark, service = next(map(run_mark, kept), ""), state.promised(own)
+            mark, service = next(map(run_mark, kept), ""), state.versions.promised(own)
             is_unknown = service is not None and engines.away_since(engines.runtime_for(service)) is not None
             if mark != own.old_run and not is_unknown:
                 draft.promise(replace(own, old_run=mark))

@@ -10,7 +10,8 @@ from gary.core.deployments.containers.dependency_outages import DependencyOutage
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.attachments import (
     NetworkAttachments,
     lack_of_address,

@@ -22,7 +22,8 @@ from gary.core.deployments.containers.reconciler import Containers, by_slot
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.one_offs import OneOffs
 from gary.core.deployments.jobs.scheduled_slots import ScheduledSlots
 from gary.core.deployments.networks.renumbering import Renumbering
@@ -164,7 +165,7 @@ class LocalSlots:
 
 def _stays_exited(state: State, promise: Promise, reason: str) -> bool:
     """Whether a pause leaves a permanent exit as it is. A server that has failed may work on restored data."""
-    status, service = state.terminal_status_of(promise), state.promised(promise)
+    status, service = state.exits.status_of(promise), state.versions.promised(promise)
     if status is None or service is None or state.spec is None:
         return status is not None
     return reason != STOPPED_FOR_RESTORE or not status.reason or is_job(state.spec, service)

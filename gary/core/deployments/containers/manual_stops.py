@@ -17,7 +17,8 @@ from gary.core.deployments.backups.restores import RESTORING
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.restart_backoff import run_id
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.scheduling.handover import EXITED
@@ -69,7 +70,7 @@ class ManualStops:
         if promise.boot_epoch != self._node.boot_epoch and slot not in self:
             self._inherit(state, promise, service, container)
         if container is not None and container.is_stopped_by_hand and not self._is_own(container):
-            is_over = bool(service.schedule) or state.terminal_status_of(promise) is not None
+            is_over = bool(service.schedule) or state.exits.status_of(promise) is not None
             is_known = slot in self and self._stops[slot].run in ("", run_id(container))
             if (has_data(container) or is_unless_stopped(service)) and not is_over and not is_known:
                 self._begin(state, slot, state.effective, self._node.clock.now + RESTART_S)
@@ -141,7 +142,11 @@ class ManualStops:
         reported_at = self._stops[promise.slot].reported_at
         if is_recent := self._node.clock.now < reported_at:
             wake_up.by(reported_at)
-        if state.effective and state.is_current(promise) and engine_down_since(self._node, state, promise) is None:
+        if (
+            state.effective
+            and state.versions.is_current(promise)
+            and engine_down_since(self._node, state, promise) is None
+        ):
             promise = replace(promise, generation=state.effective)
         stated = PromiseState.STARTING if is_recent else PromiseState.FAILING
         return replace(promise, state=stated, yielding=must_yield, reason=STOPPED_BY_HAND)
@@ -151,6 +156,6 @@ def without_false_success(state: State, promise: Promise, container: Container |
     """Drop the exit code 0 of a job that was stopped by hand. It has not finished its work."""
     if container is None or not container.is_stopped_by_hand or container.exit_code != 0:
         return container
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     is_unfinished = service is not None and state.spec is not None and is_job(state.spec, service)
     return replace(container, exit_code=None, reason="it was stopped by hand") if is_unfinished else container

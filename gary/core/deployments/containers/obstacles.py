@@ -143,7 +143,7 @@ def _unsynced(facts: LaunchFacts) -> str:
 
 def _may_belong_elsewhere(facts: LaunchFacts) -> str:
     """A slot uses another service's data, and a member that has not synced yet may know its location."""
-    return _unsynced(facts) if not facts.state.has_data(facts.slot) and uses_data(facts.state, facts.slot) else ""
+    return _unsynced(facts) if not facts.state.data.has_data(facts.slot) and uses_data(facts.state, facts.slot) else ""
 
 
 RULES = (

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.deployments.containers.restart_backoff import RestartState, engine_lost, interrupted
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
@@ -110,7 +111,7 @@ class Outages:
 
 def engine_down_since(here: MemberNode, state: State, promise: Promise) -> float | None:
     """Return when the container engine that runs the promised container stopped responding; None if it responds."""
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     return here.engines.away_since(None if service is None else here.engines.runtime_for(service))
 
 
@@ -140,6 +141,6 @@ def promise_with_living_process(promise: Promise) -> Promise:
 
 
 def _is_job(state: State, promise: Promise) -> bool:
-    spec = state.spec if state.is_current(promise) else state.specs.get(promise.generation)
+    spec = state.spec if state.versions.is_current(promise) else state.specs.get(promise.generation)
     service = None if spec is None else spec.service(service_of(promise.slot))
     return spec is not None and service is not None and is_job(spec, service)

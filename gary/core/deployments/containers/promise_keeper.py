@@ -30,7 +30,8 @@ from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.duplicate_jobs import job_starts_elsewhere
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled
 from gary.core.deployments.networks.routing import valid_ports
@@ -142,7 +143,7 @@ class PromiseKeeper:
 
     def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
         """Whether the container of a scheduled job could start now. ``stated`` is the new version of ``promise``."""
-        service = state.promised(promise)
+        service = state.versions.promised(promise)
         if service is None or stated != promise or not self._schedules.is_ready(state, promise):
             return False
         if promise.boot_epoch != self._node.boot_epoch:
@@ -194,7 +195,9 @@ class PromiseKeeper:
                 # A handover that the host's shutdown interrupted is not continued.
                 return replace(restated, yielding=self._handover.must_yield(state, promise.slot))
             return restated
-        if state.take_over and state.effective and not state.is_current(promise):  # Nothing runs, so nothing rolls.
+        if (
+            state.take_over and state.effective and not state.versions.is_current(promise)
+        ):  # Nothing runs, so nothing rolls.
             self._restart_states.pop(promise.slot, None)
             return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
         if previous := self._updater.undo_move(state, view, promise.slot):
@@ -260,7 +263,7 @@ class PromiseKeeper:
             stated = outcome(promise, container, self._restart_states.get(promise.slot, RestartState()), now)
         if stated.yielding and not promise.yielding and self._slots.dependencies.has_outage(promise.slot):
             stated = replace(stated, yielding=False)
-        service = state.promised(promise)
+        service = state.versions.promised(promise)
         if stated.state is PromiseState.FAILING and self._may_begin_again(state, view, promise, container):
             stated = replace(stated, state=PromiseState.STARTING, yielding=False)
         if service is None or stated.state is PromiseState.FAILING:
@@ -290,7 +293,7 @@ class PromiseKeeper:
         """
         is_created = container is not None and container.state is ContainerState.CREATED
         has_failed = self._restart_states.get(promise.slot, RestartState()).failures > 0
-        needs_home = state.has_data(promise.slot) or group_with(state, promise.slot) is not None
+        needs_home = state.data.has_data(promise.slot) or group_with(state, promise.slot) is not None
         if not is_created or has_failed or not needs_home or home_of(state, promise.slot):
             return False
         return all(each.yielding for each in live_promises(state, view, promise.slot))
@@ -310,7 +313,7 @@ class PromiseKeeper:
         """
         if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
             return False
-        if fault_fitness(view, stated.node, state.promised(stated)).grade is Grade.UNABLE:
+        if fault_fitness(view, stated.node, state.versions.promised(stated)).grade is Grade.UNABLE:
             return False
         return (
             not self._handover.must_yield(state, stated.slot) and engine_down_since(self._node, state, stated) is None
@@ -328,5 +331,7 @@ def _with_obstacle(promise: Promise, found: Obstacle) -> Promise:
 
 def _with_exposed_ports(state: State, containers: Containers, promise: Promise) -> Promise:
     """Add the ports of the promise's healthy container, if a proxy may see it. Only its host knows the image's."""
-    container = promised_container(state, containers, promise) if state.shared or state.has_proxy else None
+    container = (
+        promised_container(state, containers, promise) if state.network.shared or state.network.has_proxy else None
+    )
     return replace(promise, exposed=valid_ports(container.exposed)) if container and serves(promise) else promise

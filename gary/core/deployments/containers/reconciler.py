@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartState, run_id, settles_at_s
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model import frozen_text, reasons
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode
@@ -60,7 +61,7 @@ def by_slot(containers: Iterable[Container]) -> dict[Slot, list[Container]]:
 
 def promised_container(state: State, containers: Containers, promise: Promise) -> Container | None:
     """Return the container that matches the promised configuration, preferring a running one if there are several."""
-    wanted = state.fingerprints.get((promise.generation, service_of(promise.slot)))
+    wanted = state.versions.fingerprints.get((promise.generation, service_of(promise.slot)))
     matching = [c for c in containers.get(promise.slot, ()) if c.labels.fingerprint == wanted]
     return next((c for c in matching if c.state is ContainerState.RUNNING), next(iter(matching), None))
 

@@ -16,7 +16,8 @@ from functools import cached_property
 
 from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
@@ -87,7 +88,7 @@ class Removal:
     @cached_property
     def _services(self) -> Mapping[str, Service]:
         """The services of the last spec, plus those removed from it whose containers may still run, by name."""
-        promised = filter(None, map(self.state.promised, self.remaining))
+        promised = filter(None, map(self.state.versions.promised, self.remaining))
         return {**{service.name: service for service in promised}, **self.state.services}
 
     @cached_property

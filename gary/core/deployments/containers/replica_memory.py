@@ -11,7 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -120,7 +121,7 @@ class ReplicaMemory:
         expected_bytes = memory_need(state, own.slot).expected_bytes
         has_arrived = run is not None and run.peak_bytes + STEP_BYTES > expected_bytes
         size_bytes = expected_bytes if is_growing and not has_arrived else used_bytes
-        guess_bytes = int(sample.total_bytes * DATA_SHARE) if state.has_data(own.slot) else 0
+        guess_bytes = int(sample.total_bytes * DATA_SHARE) if state.data.has_data(own.slot) else 0
         if age_s < STARTUP_S and own.slot not in self._newcomers:
             guess_bytes = max(guess_bytes, UNKNOWN_BYTES)
         return MemoryNeed(size_bytes - used_bytes, max(0, guess_bytes - size_bytes))
@@ -130,7 +131,7 @@ class ReplicaMemory:
         here, state, now = self._node, self._sync.state, self._node.clock.now
         if here.advertising.memory_sample is None:
             return
-        promised = {own.slot: state.promised(own) for own in state.promises_of(here.node)}
+        promised = {own.slot: state.versions.promised(own) for own in state.promises_of(here.node)}
         self._newcomers.intersection_update(promised)
         containers = sorted((*here.engines.containers(self._id), *here.engines.living(self._id)), key=_run_order)
         running = [each for each in containers if each.state is ContainerState.RUNNING]
@@ -187,4 +188,4 @@ def _keeps_running(state: State, own: Promise) -> bool:
     service = state.service(own.slot)
     if state.spec is None or service is None:
         return False
-    return not (is_job(state.spec, service) or state.terminal_status_of(own))
+    return not (is_job(state.spec, service) or state.exits.status_of(own))

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.model.identity import NodeId
 from gary.model.problem_codes import ProblemCode
@@ -39,8 +40,11 @@ def second_instances(
 def _instances_of(
     state: State, promise: Promise, own: Container, others: Sequence[OtherWriter]
 ) -> Iterator[DataFinding]:
-    service, slot = state.service(promise.slot) if state.is_current(promise) else state.promised(promise), promise.slot
-    if service is None or state.terminal_status_of(promise) is not None:
+    service, slot = (
+        state.service(promise.slot) if state.versions.is_current(promise) else state.versions.promised(promise),
+        promise.slot,
+    )
+    if service is None or state.exits.status_of(promise) is not None:
         return
     for other in others:
         if not is_instance(other, state.name, _with_anonymous(service, own, other)):

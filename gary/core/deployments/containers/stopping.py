@@ -12,7 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.containers.reconciler import by_slot
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import Claim, NodeId, service_of
 from gary.runtime.base import Container, ContainerState
 
@@ -44,7 +45,7 @@ def _promises(state: State, node: NodeId, boot_epoch: int, containers: Iterable[
         fingerprints = {container.labels.fingerprint for container in present}
         if _is_covered(state, state.promise(node, slot), fingerprints):
             continue
-        if (generation := state.generation_of(slot, fingerprints)) is not None:
+        if (generation := state.versions.generation_of(slot, fingerprints)) is not None:
             claim = Claim(sys.maxsize, node)
             yield Promise(
                 node, slot, claim, generation, boot_epoch, PromiseState.STARTING, reason="the container is stopping"
@@ -57,7 +58,7 @@ def _is_covered(state: State, own: Promise | None, fingerprints: set[str]) -> bo
         return False
     name = service_of(own.slot)
     expected = (
-        state.fingerprints.get((generation, name))
+        state.versions.fingerprints.get((generation, name))
         for generation in (own.generation, state.effective)
         if generation is not None
     )

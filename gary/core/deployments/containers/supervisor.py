@@ -18,7 +18,8 @@ from gary.core.deployments.containers.obstacles import Purpose
 from gary.core.deployments.containers.reconciler import Containers, Stop, Wanted, operations
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -76,12 +77,12 @@ class SlotSupervisor:
             unwanted = unwanted.union(paused)
         wanted: dict[Slot, Wanted] = {}
         for promise in state.promises_of(self._node.node):
-            service = state.promised(promise)
+            service = state.versions.promised(promise)
             is_durable = promise.slot in durable_promises
             ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
             ready = ready and promise.slot not in paused and promise.slot not in unwanted
             ready = ready and promise.slot not in self._slots.manual_stops
-            if service is None or not state.is_understood(promise.slot, promise.generation):
+            if service is None or not state.versions.is_understood(promise.slot, promise.generation):
                 continue  # Leave a service alone if this version of Gary cannot read its spec.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
                 wanted[promise.slot] = Wanted(service, specs.fingerprint(service))
@@ -137,7 +138,7 @@ class SlotSupervisor:
 
     def _must_record_home(self, facts: LaunchFacts, durable_homes: frozenset[Slot]) -> bool:
         """Whether this node must record on disk that it has the slot's data before it may start the container."""
-        if not facts.state.has_data(facts.slot):
+        if not facts.state.data.has_data(facts.slot):
             return False
         home = data_on(facts.state, self._node.node).get(facts.slot)
         return (
@@ -197,7 +198,7 @@ class SlotSupervisor:
         own = state.promise(self._node.node, slot)
         if own is not None:
             return own.state is PromiseState.WITHDRAWN
-        if state.is_understood(slot) and not is_wanted(state, view, slot):
+        if state.versions.is_understood(slot) and not is_wanted(state, view, slot):
             return True
         return any(is_believed_healthy(promise, view) for promise in live_promises(state, view, slot))
 

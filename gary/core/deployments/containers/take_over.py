@@ -19,7 +19,8 @@ from typing import Any, Final
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -122,7 +123,7 @@ class TakeOverSteps:
         promise, service = state.promise(node, slot), state.service(slot)
         if service is None or not state.wants(slot):
             return True
-        if promise is None or not state.is_current(promise) or slot not in self._sync.durable_promises:
+        if promise is None or not state.versions.is_current(promise) or slot not in self._sync.durable_promises:
             return False
         has_fixed_subnet = not fixed_subnets(state.spec).keys().isdisjoint(networks_of(service))
         needs_subnet = has_fixed_subnet and not self._is_compose_gone

@@ -138,10 +138,8 @@ from gary.core.deployments.documents.fact_values import (
     read_virtual,
     unpack,
 )
-from gary.core.deployments.documents.state import (
-    MemberRole,
-    State,
-)
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import decode_drill
 from gary.core.deployments.generations.adjustment_records import decode_adjustment
 from gary.core.deployments.generations.generation_numbers import decode_numbering

@@ -50,7 +50,8 @@ from gary.core.deployments.documents.document_entries import (
 )
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import NOBODY, generation_in, is_finished, role_in, rollback_targets_in
-from gary.core.deployments.documents.state import GONE, MemberRole, State
+from gary.core.deployments.documents.members import GONE, MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
 from gary.model.identity import Generation, NodeId, Slot, rendezvous
@@ -191,7 +192,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
     unused_runs = set(document.state.runs).difference(lasting_records(document.state))
     replaced = (each for each in document.state.numberings if each != document.state.numbering(each.start.instance))
     unused = [*((RUNS, f"{run.node}/{run.slot}") for run in unused_runs), *((NUMBERS, each.key) for each in replaced)]
-    lost = document.state.allocation.lost_virtual_claims()
+    lost = document.state.network.allocation.lost_virtual_claims()
     unused += ((VIRTUALS, f"{claim.node}/{claim.network}/{claim.service}") for claim in lost)
     outdated = {place: document.facts[place] for place in unused if place in document.facts}
 

@@ -23,8 +23,9 @@ from gary.core.deployments.documents.document_compaction import (
 from gary.core.deployments.documents.document_entries import MEMBERS, Fact
 from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.members import GONE, MemberRole
 from gary.core.deployments.documents.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
-from gary.core.deployments.documents.state import GONE, MemberRole, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -292,7 +293,7 @@ class DocumentSync:
         return frozenset(promise.slot for promise in self.state.promises_of(self._node.node))
 
     def _homes(self) -> frozenset[Slot]:
-        return frozenset(self.state.data_at(self._node.node))
+        return frozenset(self.state.data.data_at(self._node.node))
 
     # Waiting for replication
 

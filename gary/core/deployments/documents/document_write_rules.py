@@ -5,7 +5,7 @@ from __future__ import annotations
 from crdt import Permit
 from gary.core.deployments.documents.document_entries import CARRIED, EPOCH, META, decode_carried, decode_number
 from gary.core.deployments.documents.fact_values import granter_of, role_in
-from gary.core.deployments.documents.state import MemberRole
+from gary.core.deployments.documents.members import MemberRole
 from gary.model.identity import NODE_ID_SIZE_BYTES, NodeId
 
 

@@ -9,6 +9,7 @@ from gary import spec as specs
 from gary.core.deployments.backups import backup_records
 from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.backups.lineage_records import Lineage, encode_lineage
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
     ADJUSTMENTS,
@@ -71,15 +72,9 @@ from gary.core.deployments.documents.fact_values import (
     pack,
     role_in,
 )
-from gary.core.deployments.documents.state import (
-    Grant,
-    MemberRole,
-    Promise,
-    Rollback,
-    State,
-    TerminalStatus,
-    UpdateStatus,
-)
+from gary.core.deployments.documents.members import Grant, MemberRole
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import DrillRecord, encode_drill
 from gary.core.deployments.generations.adjustment_records import Adjustment, encode_adjustment
 from gary.core.deployments.generations.generation_numbers import encode_numbering
@@ -96,6 +91,7 @@ from gary.core.deployments.networks.addresses import (
 )
 from gary.core.deployments.networks.routing import encode_routing
 from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
+from gary.core.deployments.updates.update_records import Rollback, UpdateStatus
 from gary.core.deployments.volumes.data_findings import DataFinding, encode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.move_records import (

@@ -10,6 +10,7 @@ import msgpack
 
 from gary import spec as specs
 from gary.core.access.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import (
     ROLLBACKS,
     SUPERSEDED,
@@ -18,17 +19,8 @@ from gary.core.deployments.documents.document_entries import (
     Place,
     decode_number,
 )
-from gary.core.deployments.documents.state import (
-    DocumentMember,
-    Grant,
-    MemberRole,
-    Promise,
-    PromiseState,
-    Rollback,
-    TerminalStatus,
-    UpdateStage,
-    UpdateStatus,
-)
+from gary.core.deployments.documents.members import DocumentMember, Grant, MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.networks.addresses import (
     MEMBER_SUBNETS,
     NO_ADDRESS,
@@ -41,6 +33,7 @@ from gary.core.deployments.networks.addresses import (
     parse_range,
 )
 from gary.core.deployments.networks.routing import decode_routing, valid_ports
+from gary.core.deployments.updates.update_records import Rollback, UpdateStage, UpdateStatus
 from gary.core.deployments.volumes.data_findings import DataFinding, decode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder

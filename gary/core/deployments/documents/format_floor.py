@@ -26,7 +26,7 @@ def raise_format(state: State, draft: Draft) -> None:
     if state.format >= formats.FLOOR:
         return
     draft.raise_format(formats.FLOOR)
-    promised = [each for each in state.promises if state.format == formats.FIRST and state.has_data(each.slot)]
+    promised = [each for each in state.promises if state.format == formats.FIRST and state.data.has_data(each.slot)]
     if not state.history and (slots := _stopped_slots(state).union(each.slot for each in promised)):
         draft.record_early_data([each.claim for each in promised], sorted(slots))
 
@@ -40,4 +40,4 @@ def _stopped_slots(state: State) -> set[Slot]:
         if service.mode is Mode.REPLICATED
         for index in range(1, max(1, min(service.replicas, UNASSIGNED_MAX)) + 1)
     )
-    return {slot for slot in earlier if state.has_data(slot) and not state.wants(slot)}
+    return {slot for slot in earlier if state.data.has_data(slot) and not state.wants(slot)}

@@ -92,7 +92,7 @@ class AutomaticDeploys:
     def roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
         state = self._sync.state
-        may_be_due = (state.failed_updates or state.rolled_back) and self._sync.is_synced
+        may_be_due = (state.updates.failed or state.updates.rolled_back) and self._sync.is_synced
         due = rollback_plan(state, self._view()) if may_be_due and not self._node.is_expelled else None
         if due is None:
             return False
@@ -129,7 +129,7 @@ class AutomaticDeploys:
         spec = with_newer_values(state.spec, here.secrets.values_for(state))
         has_new_value = _versions(spec) != _versions(state.spec)
         # Any new generation retries what has failed, and ends a rollback. A token alone is no reason for that.
-        must_wait = not has_new_value and (state.is_failing or bool(state.rolled_back))
+        must_wait = not has_new_value and (state.is_failing or bool(state.updates.rolled_back))
         if spec in (state.spec, self._refused) or must_wait or here.node not in members:
             self._due_since = None
             return

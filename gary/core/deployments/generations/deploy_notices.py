@@ -45,7 +45,7 @@ class DeployNotices:
         self._were_all_alive = all(node in self._node.cluster.alive for node in state.holders)
         if before is None or before.author != self._node.node:
             return
-        if any(rollback.origin.order <= before.order for rollback in state.rolled_back.values()):
+        if any(rollback.origin.order <= before.order for rollback in state.updates.rolled_back.values()):
             return  # An automatic rollback replaced it, not a deploy.
         number = state.number(before)
         if after is None or before.instance in state.removed:

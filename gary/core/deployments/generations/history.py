@@ -9,12 +9,14 @@ from typing import Final
 from gary import spec as specs
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
-from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustments import COMMANDS, MERGE, adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
 from gary.core.deployments.scheduling.assignment import wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model.identity import Generation
 from gary.spec import Spec
 from gary.spec.changes import Action
@@ -82,12 +84,12 @@ def _shortened(detail: str) -> str:
 def current_outcome(state: State, view: ClusterView) -> Outcome:
     """Return how the current generation is going. A replica that has once been healthy counts as a success."""
     current = {
-        slot: [promise for promise in state.active_promises.get(slot, ()) if state.is_current(promise)]
+        slot: [promise for promise in state.active_promises.get(slot, ()) if state.versions.is_current(promise)]
         for slot in wanted_slots(state, view)
     }
-    if state.failed_updates or any(own and all(_has_failed(state, p) for p in own) for own in current.values()):
+    if state.updates.failed or any(own and all(_has_failed(state, p) for p in own) for own in current.values()):
         return Outcome.FAILED
-    statuses = state.last_update_statuses.values()
+    statuses = state.updates.last_statuses.values()
     is_updating = any(status.stage is UpdateStage.OPEN and status.generation == state.effective for status in statuses)
     has_run = (
         any(p.once_healthy for p in own) or state.has_completed(slot, view.node) for slot, own in current.items()
@@ -96,7 +98,7 @@ def current_outcome(state: State, view: ClusterView) -> Outcome:
 
 
 def _has_failed(state: State, promise: Promise) -> bool:
-    is_job = (service := state.promised(promise)) is not None and service.is_job
+    is_job = (service := state.versions.promised(promise)) is not None and service.is_job
     is_failing = promise.state is PromiseState.FAILING and not promise.reason_code.is_by_operator
     return is_failing and (is_job or not promise.once_healthy)
 

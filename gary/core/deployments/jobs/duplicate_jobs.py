@@ -5,7 +5,8 @@ A server's second promise stays until the winner is healthy. By then, a migratio
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import RUNS_ELSEWHERE, Withdrawal, live_promises, takes_precedence
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job

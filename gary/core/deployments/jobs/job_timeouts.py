@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from gary.core.clock import Clock
 from gary.core.deployments.containers.restart_backoff import RestartState, run_id
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.runtime.base import Container, ContainerState
@@ -14,10 +15,14 @@ from gary.runtime.base import Container, ContainerState
 
 def timeout_of(state: State, promise: Promise) -> float:
     """Return the limit in seconds, or 0. The newest one applies also to an older version, if that is a job."""
-    service, promised = state.service(promise.slot), state.promised(promise)
+    service, promised = state.service(promise.slot), state.versions.promised(promise)
     if service is None or not service.timeout_s or promised is None:
         return 0.0
-    return service.timeout_s if state.is_current(promise) or is_job(state.specs[promise.generation], promised) else 0.0
+    return (
+        service.timeout_s
+        if state.versions.is_current(promise) or is_job(state.specs[promise.generation], promised)
+        else 0.0
+    )
 
 
 def with_timeout(

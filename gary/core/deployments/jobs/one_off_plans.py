@@ -64,9 +64,9 @@ def place_of(
     kept = [other for other in writers if other.name in map(service_of, (*data, *running))]
     written = sources(service) if has_home(service) else ()
     of_runs = [item for item in written if not any(overlaps(sources(each), [item]) for each in kept)]
-    for claim in state.locations.used_by(own, service):
-        is_of_runs = overlaps([claim.name], state.locations.names(of_runs))
-        if claim.node and not state.locations.is_written(claim.name) and not is_of_runs:
+    for claim in state.data.locations.used_by(own, service):
+        is_of_runs = overlaps([claim.name], state.data.locations.names(of_runs))
+        if claim.node and not state.data.locations.is_written(claim.name) and not is_of_runs:
             nodes[claim.name] = claim.node
     owner = _running_slot(state, view, service.network_of, closest) if service.network_of else ""
     for bound in (owner, slot):

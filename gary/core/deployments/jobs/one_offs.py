@@ -21,7 +21,8 @@ from gary.core.deployments.containers.container_operations import DEFAULT_GRACE_
 from gary.core.deployments.containers.launch_facts import FactSource, LaunchFacts
 from gary.core.deployments.containers.launch_gate import Clearance, clear
 from gary.core.deployments.containers.obstacles import Purpose
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent

@@ -10,7 +10,8 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -24,7 +25,7 @@ OVERDUE_S_MIN = 60.0
 
 def is_scheduled(state: State, promise: Promise) -> bool:
     """Whether the promised version of the service is a scheduled job."""
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     return service is not None and service.schedule != ""
 
 

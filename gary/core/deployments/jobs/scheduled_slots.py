@@ -21,7 +21,8 @@ from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, Stop, outcome
 from gary.core.deployments.containers.restart_backoff import RestartState, run_id
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.run_records import Run, RunResult
 from gary.core.deployments.jobs.scheduled_runs import (
     current_record,

@@ -97,13 +97,13 @@ def claims(
     claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
     host, so its networks must stay here despite a conflict.
     """
-    if not state.networks or state.effective is None:
+    if not state.network.own or state.effective is None:
         return Claims()
     is_first = next((caller for caller in failover_order(state, view, "") if caller not in lacking), "") == view.node
     keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))
-    order, ranges = sorted(keys, key=slot_order), dict(state.allocation.ranges)
+    order, ranges = sorted(keys, key=slot_order), dict(state.network.allocation.ranges)
     due = Claims()
-    for network in state.networks:
+    for network in state.network.own:
         recorded = _recorded_offsets(state, view.node, network)
         connected = [slot for slot in order if recorded.get(slot) or _is_in(state, slot, network)]
         taken, present = taken_ranges(ranges, network, occupied), ranges.get(network)
@@ -165,7 +165,7 @@ def is_internal(state: State, network: str) -> bool:
 
 def forwarding_network(state: State, service: Service) -> str:
     """Return the service's first network that is not shared, because not every member is attached to a shared one."""
-    return next((network for network in networks_in_order(state, service) if network in state.networks), "")
+    return next((network for network in networks_in_order(state, service) if network in state.network.own), "")
 
 
 def ingress_network(state: State, view: ClusterView, service: Service) -> str:
@@ -179,7 +179,7 @@ def ingress_network(state: State, view: ClusterView, service: Service) -> str:
 
 def is_movable(state: State, network: str) -> bool:
     """Whether a conflict on one host may renumber the network: it is not shared, and the spec sets no range for it."""
-    return not state.is_network and state.allocation.layouts[network].chosen is None
+    return not state.is_network and state.network.allocation.layouts[network].chosen is None
 
 
 def taken_ranges(ranges: Mapping[str, IPv4Network], network: str, occupied: Collection[IPv4Network]) -> RangeSet:
@@ -206,7 +206,7 @@ def _stable(history: RangeHistory, taken: Collection[IPv4Network]) -> IPv4Networ
 
 
 def _turn(state: State, network: str) -> int:
-    current = state.allocation.winning_ranges.get(network)
+    current = state.network.allocation.winning_ranges.get(network)
     return 0 if current is None else current.turn + 1
 
 
@@ -232,18 +232,18 @@ def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) ->
 
 def _forwards_ports(state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network]) -> bool:
     """Whether this host needs a subnet in the network to forward published ports, even without containers in it."""
-    addresses = state.allocation.ranges.get(network)
+    addresses = state.network.allocation.ranges.get(network)
     leads_there = any(ingress_network(state, view, service) == network for service in state.services.values())
     return leads_there and addresses is not None and not is_occupied(addresses, occupied)
 
 
 def lacks_subnet(state: State, network: str, node: NodeId) -> bool:
     """Whether the containers of ``node`` need another subnet of ``network``, and none is left."""
-    if not state.allocation.is_full(network):
+    if not state.network.allocation.is_full(network):
         return False
     versions = (each for own in state.promises_of(node) for each in address_keys(state, node, own.slot).values())
     needed = sum(network in networks_of(each) for each in versions) + sum(each.node == node for each in state.guests)
-    return needed > CONTAINERS_PER_SUBNET * len(state.allocation.subnets(network).get(node, ()))
+    return needed > CONTAINERS_PER_SUBNET * len(state.network.allocation.subnets(network).get(node, ()))
 
 
 def _claimed_by(state: State, network: str, node: NodeId) -> tuple[SubnetClaim, ...]:
@@ -252,14 +252,16 @@ def _claimed_by(state: State, network: str, node: NodeId) -> tuple[SubnetClaim, 
 
 def _subnets(state: State, network: str, view: ClusterView, containers: int) -> tuple[SubnetClaim, ...]:
     """Return the subnets that this node should have: those that it still owns, plus enough new ones for its needs."""
-    node, owners = view.node, state.allocation.owners
+    node, owners = view.node, state.network.allocation.owners
     kept = tuple(claim for claim in _claimed_by(state, network, node) if owners.get((network, claim.subnet)) == node)
     missing = -(-containers // CONTAINERS_PER_SUBNET) - len(kept)
     if missing <= 0:
         return kept
     stated = [claim for claim in state.subnets if claim.network == network]
     claimed = {claim.subnet for claim in stated}
-    order = list(_by_rank(node, {node, *view.alive, *state.members}, state.allocation.layouts[network].member_subnets))
+    order = list(
+        _by_rank(node, {node, *view.alive, *state.members}, state.network.allocation.layouts[network].member_subnets)
+    )
     given_back = [subnet for subnet in order if subnet in claimed and (network, subnet) not in owners]
     # A removed member may come back, so prefer subnets that were never claimed.
     free = chain((subnet for subnet in order if subnet not in claimed), given_back)

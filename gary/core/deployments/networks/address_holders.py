@@ -11,7 +11,8 @@ from dataclasses import replace
 from itertools import combinations
 from typing import NamedTuple
 
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import forwarding_network
 from gary.core.deployments.networks.address_holds import AddressHold, HoldState
 from gary.core.deployments.networks.traffic_targets import may_run, reachable, serves
@@ -94,7 +95,7 @@ def serving_replicas(state: State, view: ClusterView, service: Service) -> list[
         promise
         for slot in slots
         for promise in live_promises(state, view, slot)
-        if not state.has_data(slot) or promise == reachable(state, view, slot)
+        if not state.data.has_data(slot) or promise == reachable(state, view, slot)
     )
     return [promise for promise in promises if serves(promise) and may_run(state, view, promise)]
 
@@ -104,7 +105,7 @@ def _replicas_for(state: State, view: ClusterView, service: Service, node: NodeI
     if service.ingress:
         network = forwarding_network(state, service)
         is_entry = node in view.entries.get(service.name, [node])
-        if not (is_entry and network and node in state.allocation.subnets(network)):
+        if not (is_entry and network and node in state.network.allocation.subnets(network)):
             return []
     replicas = serving_replicas(state, view, service)
     return [each for each in replicas if each.node == node] if needs_local_replica(service) else replicas

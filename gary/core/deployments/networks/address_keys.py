@@ -9,7 +9,9 @@ from __future__ import annotations
 from functools import lru_cache
 
 from gary import spec as specs
-from gary.core.deployments.documents.state import PromiseState, State, UpdateStage
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Order, Service
 
@@ -35,14 +37,14 @@ def may_overlap(service: Service) -> bool:
 
 def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service | None]:
     """Return the address keys that ``node`` needs for ``slot``: for its current, previous and next container."""
-    promise, status = state.promise(node, slot), state.update_status_of(node, slot)
+    promise, status = state.promise(node, slot), state.updates.status_of(node, slot)
     versions = []
     if status is not None and status.stage is not UpdateStage.OVER and status.replaces in state.specs:
         versions.append(state.specs[status.replaces].service(service_of(slot)))
-    if promise is None or promise.state is PromiseState.WITHDRAWN or not state.is_current(promise):
+    if promise is None or promise.state is PromiseState.WITHDRAWN or not state.versions.is_current(promise):
         versions.append(state.service(slot))
     if promise is not None:
-        versions.append(state.promised(promise))
+        versions.append(state.versions.promised(promise))
     return {address_key(slot, service): service for service in versions}
 
 

@@ -109,7 +109,7 @@ def slots_to_reconnect(id: DeploymentId, here: MemberNode, state: State, contain
     return {
         promise.slot
         for promise in (state.promises_of(here.node) if state.network_owners else ())
-        if (service := state.promised(promise)) and service.network_of
+        if (service := state.versions.promised(promise)) and service.network_of
         if (container := promised_container(state, containers, promise)) and container.state is ContainerState.RUNNING
         if network_attachments(id, here, state, promise.slot, service).outdates(container)
     }
@@ -126,7 +126,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
     if not here.networks.are_on:
         return NO_NETWORKS if needs_network(service) else ""
     for network, document, name in _documents(here, state, service):
-        if document.allocation.is_full_for(here.node, name):
+        if document.network.allocation.is_full_for(here.node, name):
             return NO_SUBNET + network
     reason = _range_conflict(id, here, state, service, may_move=is_bound)
     return (
@@ -149,7 +149,7 @@ def _documents(here: MemberNode, state: State, service: Service) -> Iterator[tup
     shared = here.networks.shared(state)
     for network in networks_of(service) if here.networks.are_on else ():
         document, name = (shared[network].state, DEFAULT_NETWORK) if network in shared else (state, network)
-        if name in document.networks:
+        if name in document.network.own:
             yield network, document, name
 
 
@@ -176,11 +176,11 @@ def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: S
     shared = here.networks.shared(state)
     for network in networks_of(service):
         if network in shared:
-            document, range = shared[network].id, shared[network].state.allocation.ranges.get(DEFAULT_NETWORK)
+            document, range = shared[network].id, shared[network].state.network.allocation.ranges.get(DEFAULT_NETWORK)
         elif may_move:
-            document, range = id, state.allocation.layouts.get(network, Layout()).chosen
+            document, range = id, state.network.allocation.layouts.get(network, Layout()).chosen
         else:
-            document, range = id, state.allocation.ranges.get(network)
+            document, range = id, state.network.allocation.ranges.get(network)
         if range is not None and is_occupied(range, here.networks.occupied(document)):
             return f"the network's address range {range} is already in use on this host"
     return ""

@@ -166,7 +166,7 @@ def _available(services: Sequence[NetworkService]) -> tuple[str, ...]:
 
 def host_names_in(state: State, view: ClusterView, network: str) -> HostNames:
     """Return the hostname and IP address of each container in ``network``."""
-    addresses = state.allocation.addresses(network)
+    addresses = state.network.allocation.addresses(network)
     if not state.is_network:
         return promised_host_names(state, view, network, addresses)
     present = (endpoint for endpoint in state.guests if endpoint.host_name and is_reachable(state, view, endpoint.node))

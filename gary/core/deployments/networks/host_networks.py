@@ -55,7 +55,7 @@ def _endpoints(
         if (share := shares.get(name)) is not None:
             if address := share.addresses.get(place):
                 found.append(_Endpoint(name, network_id(share.network, DEFAULT_NETWORK), address, share.is_internal))
-        elif name in state.networks and (address := state.allocation.addresses(name).get(place)):
+        elif name in state.network.own and (address := state.network.allocation.addresses(name).get(place)):
             found.append(_Endpoint(name, network_id(id, name), address, is_internal(state, name)))
     return sorted(found, key=lambda endpoint: endpoint.is_internal)
 
@@ -81,8 +81,12 @@ def attachments(
         document, name = (
             (shared[endpoint.name].state, DEFAULT_NETWORK) if endpoint.name in shared else (state, endpoint.name)
         )
-        if subnets := document.allocation.subnets(name).get(node):
-            range, address, internal = str(document.allocation.ranges[name]), endpoint.address, endpoint.is_internal
+        if subnets := document.network.allocation.subnets(name).get(node):
+            range, address, internal = (
+                str(document.network.allocation.ranges[name]),
+                endpoint.address,
+                endpoint.is_internal,
+            )
             found.append(Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
     return tuple(found)
 
@@ -97,15 +101,15 @@ def private_networks(
 
     ``clients``: this host's containers from all deployments, each with the id of its network.
     """
-    here = [network for network in state.networks if view.node in state.allocation.subnets(network)]
+    here = [network for network in state.network.own if view.node in state.network.allocation.subnets(network)]
     services = {network: services_in(state, view, network) for network in here}
     zones = {network: zone(state, view, network, services[network]) for network in here}
     ids = {network: network_id(id, network) for network in here}
     return tuple(
         PrivateNetwork(
             id=ids[network],
-            addresses=str(state.allocation.ranges[network]),
-            subnets=state.allocation.subnets(network)[view.node],
+            addresses=str(state.network.allocation.ranges[network]),
+            subnets=state.network.allocation.subnets(network)[view.node],
             names=zones[network].names,
             virtual=tuple(
                 VirtualAddress(connected.virtual, connected.available)

@@ -12,7 +12,8 @@ from functools import cached_property, lru_cache
 
 from gary.core.deployments.backups.restores import refuses_clients
 from gary.core.deployments.containers.container_names import host_name, kept_hostname
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import address_key, address_keys, slot_at, version
 from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
 from gary.core.deployments.networks.routing import routing_of
@@ -87,7 +88,7 @@ def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, N
     virtual = virtual_addresses(state, network)
     if state.is_network:
         return _shared_services(state, view, virtual)
-    return _promised_services(state, view, network, state.allocation.addresses(network), virtual)
+    return _promised_services(state, view, network, state.network.allocation.addresses(network), virtual)
 
 
 def own_services_in(
@@ -107,7 +108,7 @@ def own_services_in(
 
 def virtual_addresses(state: State, network: str) -> Mapping[str, str]:
     """Return each service's virtual IP address in ``network``, which must have a range."""
-    range, offsets = state.allocation.ranges[network], state.allocation.virtual_offsets(network)
+    range, offsets = state.network.allocation.ranges[network], state.network.allocation.virtual_offsets(network)
     return {service: address_at(range, offset) for service, offset in offsets.items()}
 
 
@@ -132,7 +133,7 @@ def _replicas(state: State, view: ClusterView, network: str, addresses: Addresse
     for slot in (*current_slots(state, view), *waiting, *_silent_global_slots(state, view)):
         promise = reachable(state, view, slot)
         # A container of an older spec may be in different networks than its replacement.
-        service = None if promise is None else state.promised(promise)
+        service = None if promise is None else state.versions.promised(promise)
         if promise is None or network not in networks_of(service):
             replica = Replica(slot, "", is_healthy=False)
         else:
@@ -159,7 +160,7 @@ def _is_starting(state: State, promise: Promise) -> bool:
     it time out.
     """
     if promise.state is PromiseState.FAILING:
-        return not promise.reason_code.is_by_operator and state.terminal_status_of(promise) is None
+        return not promise.reason_code.is_by_operator and state.exits.status_of(promise) is None
     is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED) or promise.reason == NO_LEASE
     return promise.state is PromiseState.STARTING and is_near
 
@@ -192,7 +193,7 @@ def attached_applications(state: State) -> Mapping[str, str]:
 
 
 def _shared_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replica]]:
-    addresses = state.allocation.addresses(DEFAULT_NETWORK)
+    addresses = state.network.allocation.addresses(DEFAULT_NETWORK)
     present = [endpoint for endpoint in state.guests if may_run(state, view, endpoint)]
     if view.answering:  # A dead node cannot report that its container has been replaced.
         watched = {slot_at(each.slot) for each in present if each.is_healthy and each.node not in view.answering}
@@ -224,9 +225,9 @@ def guests(
     node = view.node
     for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
         promise, wanted = state.promise(node, slot), state.service(slot)
-        present = None if promise is None else state.promised(promise)
+        present = None if promise is None else state.versions.promised(promise)
         keys, boot_epoch = address_keys(state, node, slot), 0 if promise is None else promise.boot_epoch
-        for network in state.shared:
+        for network in state.network.shared:
             versions = (wanted, present, *keys.values())
             service = next((candidate for candidate in versions if network.name in networks_of(candidate)), None)
             if service is None:

@@ -58,7 +58,7 @@ class SharedNetwork:
     @cached_property
     def _addresses(self) -> Mapping[str, Addresses]:
         found: dict[str, dict[tuple[NodeId, Slot], str]] = {}
-        for (node, key), address in self.state.allocation.addresses(DEFAULT_NETWORK).items():
+        for (node, key), address in self.state.network.allocation.addresses(DEFAULT_NETWORK).items():
             prefix, slot = split_key(key)
             found.setdefault(prefix, {})[node, slot] = address
         return found
@@ -66,7 +66,7 @@ class SharedNetwork:
     @cached_property
     def _virtual(self) -> Mapping[str, Mapping[str, str]]:
         found: dict[str, dict[str, str]] = {}
-        if DEFAULT_NETWORK in self.state.allocation.ranges:
+        if DEFAULT_NETWORK in self.state.network.allocation.ranges:
             for key, address in virtual_addresses(self.state, DEFAULT_NETWORK).items():
                 prefix, service = split_key(key)
                 found.setdefault(prefix, {})[service] = address

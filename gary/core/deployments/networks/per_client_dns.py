@@ -84,10 +84,10 @@ class ClientNames:
 
     def _private_part(self, network: str) -> _OwnPart | None:
         state = self._state
-        if network not in state.allocation.ranges:
+        if network not in state.network.allocation.ranges:
             return None
         services = services_in(state, self._view, network)
-        return _OwnPart(network, domain_of(state, network), state.allocation.addresses(network), services)
+        return _OwnPart(network, domain_of(state, network), state.network.allocation.addresses(network), services)
 
     def _shared_part(self, network: str) -> _OwnPart:
         share = self._shares[network]

@@ -55,7 +55,7 @@ def listing_of(networks: Sequence[ProxyNetwork], own: tuple[str, ...]) -> Listin
     listed, found = [], dict[tuple[str, str], _Service]()
     for network in networks:
         name = domain_of(network.state, network.name)
-        listed.append(ListedNetwork(name, network.key, str(network.state.allocation.ranges[network.name])))
+        listed.append(ListedNetwork(name, network.key, str(network.state.network.allocation.ranges[network.name])))
         for connected, labels, replicas in (_shared if network.state.is_network else _own)(network):
             service = found.setdefault((connected.application, connected.service.name), _Service(labels))
             service.virtual |= {name: connected.virtual} if connected.virtual else {}
@@ -89,7 +89,7 @@ def _own(network: ProxyNetwork) -> _Found:
         for replica in (each for each in connected.replicas if each.address in healthy):
             promise = reachable(state, view, replica.slot)
             assert promise is not None
-            routing = routing_of(state.promised(promise) or service, service, promise.exposed)
+            routing = routing_of(state.versions.promised(promise) or service, service, promise.exposed)
             replicas.append(_Replica(index_of(replica.slot), promise.node, replica.address, routing))
         if connected.replicas:
             yield connected, routing_labels(service, service.service_labels), replicas
@@ -97,7 +97,7 @@ def _own(network: ProxyNetwork) -> _Found:
 
 def _shared(network: ProxyNetwork) -> _Found:
     state, view = network.state, network.view
-    addresses = state.allocation.addresses(network.name)
+    addresses = state.network.allocation.addresses(network.name)
     # The entries of reachable nodes come last, so that theirs are the service labels.
     guests = sorted(state.guests, key=lambda guest: may_run(state, view, guest))
     guests = [guest for guest in guests if guest.application and not is_one_off(slot_at(guest.slot))]

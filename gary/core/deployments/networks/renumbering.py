@@ -18,7 +18,8 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
     RangeHistory,
@@ -66,7 +67,7 @@ class Renumbering:
         """Return why this host cannot take the slot; empty if it can. ``is_last_resort``: no other node can take it."""
         holder = assignment.holder
         full = full_network_in(holder.reason) if holder else ""
-        if full in networks_of(service) and full not in (*state.networks, *self._node.networks.shared(state)):
+        if full in networks_of(service) and full not in (*state.network.own, *self._node.networks.shared(state)):
             return NO_SUBNET + full  # This host is not in that shared network yet, so it would get none either.
         # The holder may have tried in vain to renumber. Two such hosts would pass the slot back and forth forever.
         is_stuck = holder is not None and holder.state is PromiseState.STARTING and holder.node not in view.draining
@@ -96,10 +97,10 @@ class Renumbering:
         if not networks.are_on or self._node.engines.containers(self._id):
             return ""
         for network in networks_of(service):
-            present, history = state.allocation.ranges.get(network), histories.get(network, RangeHistory())
+            present, history = state.network.allocation.ranges.get(network), histories.get(network, RangeHistory())
             if present is None or present == history.stable or not is_movable(state, network):
                 continue
-            taken = taken_ranges(state.allocation.ranges, network, networks.occupied(self._id))
+            taken = taken_ranges(state.network.allocation.ranges, network, networks.occupied(self._id))
             if is_occupied(present, taken) and next_range(state, network, taken, networks.space, history) is None:
                 return f"{present} is already in use on this host, and network {network} found no other free range"
         return ""
@@ -142,23 +143,23 @@ class Renumbering:
             self._histories = {
                 name: RangeHistory(history.stable)
                 for name, history in self._histories.items()
-                if name in state.networks
+                if name in state.network.own
             }
         return self._histories
 
     def _observe(self, state: State, occupied: Collection[IPv4Network], now: float) -> None:
         """Note the ranges that work on this host. One that has lasted ends the attempts that led to it."""
         before, self._usable = self._usable, {}
-        for network, present in state.allocation.ranges.items():
+        for network, present in state.network.allocation.ranges.items():
             previous, since = before.get(network, (present, now))
             if now - since >= STABLE_S * self._node.pace:
                 self._histories[network] = RangeHistory(previous)
-            if self._node.node in state.allocation.subnets(network) and not is_occupied(present, occupied):
+            if self._node.node in state.network.allocation.subnets(network) and not is_occupied(present, occupied):
                 self._usable[network] = present, since if previous == present else now
 
     def _record_attempt(self, state: State, claim: RangeClaim) -> None:
         present, history = (
-            state.allocation.ranges.get(claim.network),
+            state.network.allocation.ranges.get(claim.network),
             self._histories.get(claim.network, RangeHistory()),
         )
         if present is None:

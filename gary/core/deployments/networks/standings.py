@@ -20,7 +20,7 @@ def standings(
     A container with a healthy replacement normally closes its own connections when its node stops it. Its clients do
     not wait for that if the node may be unable to, or if the container has outdated data.
     """
-    addresses = state.allocation.addresses(network)
+    addresses = state.network.allocation.addresses(network)
     healthy = {each.address for service in services for each in service.replicas if each.is_healthy}
     served_by = {slot_at(key): node for (node, key), address in addresses.items() if address in healthy}
     for (node, key), address in addresses.items():
@@ -30,6 +30,6 @@ def standings(
         elif slot not in served_by:
             yield address, Standing.EXPECTED
         elif served_by[slot] != node and (
-            state.has_data(slot) or host_rank(view, node) or not is_reachable(state, view, node)
+            state.data.has_data(slot) or host_rank(view, node) or not is_reachable(state, view, node)
         ):
             yield address, Standing.REPLACED

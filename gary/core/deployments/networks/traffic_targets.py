@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, Slot
@@ -18,8 +19,8 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     """
     candidates = [promise for promise in state.active_promises.get(slot, ()) if may_run(state, view, promise)]
     if state.groups:
-        candidates = [promise for promise in candidates if not state.is_superseded(promise)]
-    if not state.has_data(slot):
+        candidates = [promise for promise in candidates if not state.data.is_superseded(promise)]
+    if not state.data.has_data(slot):
         candidates.sort(
             key=lambda promise: (not serves(promise), host_rank(view, promise.node), promise.node in view.answering)
         )
@@ -28,7 +29,7 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
 
 def is_second_copy(state: State, view: ClusterView, slot: Slot, promise: Promise | None) -> bool:
     """Whether the container of ``promise`` has other data than the one that receives the slot's traffic."""
-    return state.has_data(slot) and reachable(state, view, slot) is not promise
+    return state.data.has_data(slot) and reachable(state, view, slot) is not promise
 
 
 def host_rank(view: ClusterView, node: NodeId) -> int:

@@ -19,7 +19,10 @@ from gary.model.identity import NodeId, service_of
 
 def virtual_claims(state: State, network: str, node: NodeId) -> tuple[VirtualClaim, ...]:
     """Claim an address for each service without one. If none is free, DNS returns the service's replicas."""
-    owners, offsets = state.allocation.virtual_owners(network), state.allocation.layouts[network].virtual_offsets
+    owners, offsets = (
+        state.network.allocation.virtual_owners(network),
+        state.network.allocation.layouts[network].virtual_offsets,
+    )
     lacking, found = _lacking(state, network), []
     free = _free_offsets(state, network) if lacking else set()
     for name in lacking[: len(free)]:
@@ -38,7 +41,7 @@ def without_virtual_address(state: State, network: str) -> list[str]:
 
 
 def _lacking(state: State, network: str) -> list[str]:
-    known = state.allocation.virtual_offsets(network)
+    known = state.network.allocation.virtual_offsets(network)
     return [name for name in _services_in(state, network) if name not in known]
 
 
@@ -49,8 +52,8 @@ def _services_in(state: State, network: str) -> list[str]:
 
 
 def _free_offsets(state: State, network: str) -> set[int]:
-    allocation, known = state.allocation, state.allocation.virtual_offsets(network)
-    running = map(state.promised, chain.from_iterable(state.active_promises.values()))
+    allocation, known = state.network.allocation, state.network.allocation.virtual_offsets(network)
+    running = map(state.versions.promised, chain.from_iterable(state.active_promises.values()))
     users = {*_services_in(state, network), *(each.name for each in running if each and network in networks_of(each))}
     undated = (offset for offset, claim in allocation.virtual_owners(network).items() if not claim.since)
     return set(allocation.layouts[network].virtual_offsets).difference(map(known.get, users), undated)

@@ -22,7 +22,7 @@ from gary.spec import sources
 
 def has_group(state: State, node: NodeId, spec: GroupSpec) -> bool:
     """Whether the document already has the data of all the group's writers on ``node``."""
-    homes = (state.home_by_slot.get(slot) for slot in services_of(state, spec.writers))
+    homes = (state.data.home_by_slot.get(slot) for slot in services_of(state, spec.writers))
     turn = turn_of(state, spec)
     return all(home and (home.node, home.turn) == (node, turn) for home in homes) and not is_released(state, spec)
 
@@ -38,15 +38,15 @@ def take_group(here: MemberNode, state: State, draft: Draft, spec: GroupSpec) ->
             take_home(here, state, draft, slot, tuple(sorted(written[slot])), turn + 1)
         return turn + 1
     for slot in services:
-        if not written[slot].issubset((home := state.home_by_slot[slot]).sources):
+        if not written[slot].issubset((home := state.data.home_by_slot[slot]).sources):
             draft.settle(replace(home, sources=tuple(sorted(written[slot].union(home.sources)))))
     return turn
 
 
 def take_former_group(here: MemberNode, state: State, draft: Draft, entry: GroupEntry, stored: set[str]) -> int:
     """Record that the ``stored`` data of a group that the spec no longer has is on this node."""
-    turn = max(map(state.next_turn, entry.slots))
-    for home in filter(None, map(state.recorded_homes.get, entry.slots)):
+    turn = max(map(state.data.next_turn, entry.slots))
+    for home in filter(None, map(state.data.recorded_homes.get, entry.slots)):
         take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
     return turn
 
@@ -57,29 +57,29 @@ def take_stopped_slots(
     """Take over the home records that a former home of the group still has, because their slots were stopped."""
     turns = {entry.record.home: entry.turn for entry in state.groups if entry.group == group}
     for slot in sorted(slots):
-        home = state.recorded_homes.get(slot)
+        home = state.data.recorded_homes.get(slot)
         if home is not None and home.node != here.node and home.turn <= turns.get(home.node, -1):
             take_home(here, state, draft, slot, tuple(sorted(stored.intersection(home.sources))))
 
 
 def turn_on(state: State, node: NodeId, slots: Collection[Slot]) -> int:
     """Return the highest turn of the records that ``node`` has for ``slots``."""
-    return max((home.turn for slot, home in state.data_at(node).items() if slot in slots), default=0)
+    return max((home.turn for slot, home in state.data.data_at(node).items() if slot in slots), default=0)
 
 
 def recorded_sources(state: State, slots: Iterable[Slot]) -> set[str] | None:
     """Return the volumes and paths in the home records of ``slots``, or None if they have none."""
-    homes = [*filter(None, map(state.recorded_homes.get, slots))]
+    homes = [*filter(None, map(state.data.recorded_homes.get, slots))]
     return {source for home in homes for source in home.sources} if homes else None
 
 
 def is_placed_by(state: State, entry: GroupEntry, node: NodeId) -> bool:
     """Whether the record that was written with ``entry`` still places the group's first slot on ``node``."""
-    home = state.home_by_slot.get(entry.slots[0]) if state.has_data(entry.slots[0]) else None
+    home = state.data.home_by_slot.get(entry.slots[0]) if state.data.has_data(entry.slots[0]) else None
     return home is not None and (home.node, home.turn) == (node, entry.turn)
 
 
 def has_started_since_removal(state: State, slot: Slot) -> bool:
     """Whether ``slot`` got its home node in this deployment, and not in an earlier one with the same name."""
-    home = state.recorded_homes.get(slot)
+    home = state.data.recorded_homes.get(slot)
     return home is not None and home.since >= state.first_clock

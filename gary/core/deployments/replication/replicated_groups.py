@@ -64,7 +64,7 @@ def replicated_groups(state: State) -> Mapping[str, GroupSpec]:
 def _find_groups(state: State) -> dict[str, GroupSpec]:
     found: dict[str, GroupSpec] = {}
     grouped: set[Slot] = set()
-    begun = (entry.slots[0] for entry in state.group_entries.values() if not entry.record.is_ended)
+    begun = (entry.slots[0] for entry in state.data.group_entries.values() if not entry.record.is_ended)
     for slot in (*state.current_replicas, *begun):
         service = state.service(slot)
         if slot in grouped or service is None or service.replicate is None or not has_home(service):
@@ -73,7 +73,7 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if has_company else [slot]
         writing = (other for other in together if has_home(state.services[service_of(other)]))
         writers = tuple(sorted(writing, key=lambda other: _has_joined(state.services[service_of(other)])))
-        sharing = state.sharing.get(service.name, {service.name})
+        sharing = state.data.sharing.get(service.name, {service.name})
         names = sorted(name for name in sharing if has_home(state.services[name]))
         named, index = {group_name(state.services[name]) for name in names}, index_of(writers[0])
         id = hashlib.blake2b(repr((state.name, sorted(named), index)).encode(), digest_size=8).hexdigest()
@@ -85,7 +85,7 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         group = GroupSpec(
             id, slots, writers, service.replicate, mode, tuple(sorted({*written, *joined})), stopped, joined
         )
-        entry = state.group_entries.get(id)
+        entry = state.data.group_entries.get(id)
         if (
             entry is None
             or entry.record.is_ended
@@ -116,12 +116,12 @@ def can_continue(state: State, group: GroupSpec, stored: Collection[str]) -> boo
     mounts = (mount for slot in group.writers for mount in written_data(state.services[service_of(slot)]))
     plain = {source_of(m) for m in mounts if m.type is MountType.VOLUME and not (m.external_name or m.options)}
     new = {slot for slot in group.joined if slot in group.writers and not _may_have_written(state, slot)}
-    return changed <= plain | new and not state.locations.claims_to(changed, index_of(group.name))
+    return changed <= plain | new and not state.data.locations.claims_to(changed, index_of(group.name))
 
 
 def _may_have_written(state: State, slot: Slot) -> bool:
     has_run = any(promise.once_healthy or promise.has_anonymous_data for promise in state.by_slot.get(slot, ()))
-    return has_run or slot in state.recorded_homes or slot in state.latest_moves
+    return has_run or slot in state.data.recorded_homes or slot in state.data.latest_moves
 
 
 def group_with(state: State, slot: Slot) -> GroupSpec | None:
@@ -132,18 +132,18 @@ def group_with(state: State, slot: Slot) -> GroupSpec | None:
 
 def turn_of(state: State, group: GroupSpec) -> int:
     """Return the highest turn of the group's home records and moves."""
-    return max(state.next_turn(slot) for slot in group.writers) - 1
+    return max(state.data.next_turn(slot) for slot in group.writers) - 1
 
 
 def is_replicating(state: State, group: str) -> bool:
     """Whether the group has begun and not ended."""
-    entry = state.group_entries.get(group)
+    entry = state.data.group_entries.get(group)
     return entry is not None and not entry.record.is_ended
 
 
 def replicated_slots(state: State) -> frozenset[Slot]:
     """Return the slots whose data is in replicated storage, even if the spec no longer asks for that."""
-    entries = (entry for entry in state.group_entries.values() if not entry.record.is_ended)
+    entries = (entry for entry in state.data.group_entries.values() if not entry.record.is_ended)
     return frozenset(slot for entry in entries for slot in entry.slots)
 
 
@@ -155,19 +155,19 @@ def is_released(state: State, group: GroupSpec) -> bool:
 
 def is_former_released(state: State, entry: GroupEntry) -> bool:
     """Whether an operator has released all the data that services still want from a group that the spec lacks."""
-    locations, index = state.locations, index_of(entry.slots[0])
+    locations, index = state.data.locations, index_of(entry.slots[0])
     used = {name for service in state.services.values() for name in locations.names_used(service)}
     wanted = used.intersection(locations.names(stored_sources(state, entry)))
     if claims := [claim for name in wanted if (claim := locations.find(name, index))]:
         return all(claim.node != entry.record.home for claim in claims)
-    return state.next_turn(entry.slots[0]) > entry.turn + 1
+    return state.data.next_turn(entry.slots[0]) > entry.turn + 1
 
 
 def mode_of(state: State, group: str) -> Partition:
     """Return the mode of a group that has begun. One that the spec lacks has that of its data's present writers."""
     if (spec := replicated_groups(state).get(group)) is not None:
         return spec.mode
-    stored = stored_sources(state, state.group_entries[group])
+    stored = stored_sources(state, state.data.group_entries[group])
     writers = (service for service in state.services.values() if not stored.isdisjoint(sources(service)))
     modes = {Partition.HOLD if service.replicate is None else service.partition for service in writers}
     return modes.pop() if len(modes) == 1 and not would_split(state, group) else Partition.HOLD
@@ -175,8 +175,8 @@ def mode_of(state: State, group: str) -> Partition:
 
 def would_split(state: State, group: str) -> bool:
     """Whether a service needs the data of a group that an edit is ending, together with other data."""
-    stored = state.locations.names(stored_sources(state, state.group_entries[group]))
-    needs = map(state.locations.needed_by, state.current_replicas)
+    stored = state.data.locations.names(stored_sources(state, state.data.group_entries[group]))
+    needs = map(state.data.locations.needed_by, state.current_replicas)
     return any(len({claim.name in stored for claim in needed}) > 1 for needed in needs)
 
 
@@ -195,7 +195,7 @@ def replica_with_same_paths(state: State, slots: Collection[Slot]) -> Slot:
     """
     for slot in slots:
         service, home = state.service(slot), home_of(state, slot)
-        for other in sorted(state.home_by_slot, key=slot_order) if service and home and sources(service) else ():
+        for other in sorted(state.data.home_by_slot, key=slot_order) if service and home and sources(service) else ():
             is_earlier = service_of(other) == service_of(slot) and slot_order(other) < slot_order(slot)
             if is_earlier and other not in slots and home_of(state, other) == home:
                 return other
@@ -204,6 +204,6 @@ def replica_with_same_paths(state: State, slots: Collection[Slot]) -> Slot:
 
 def held_services(state: State, node: NodeId) -> list[Service]:
     """Return the services whose data ``node`` keeps copies of. It needs their images and files to take over."""
-    entries = (entry for entry in state.group_entries.values() if node in entry.record.holders & entry.nodes)
+    entries = (entry for entry in state.data.group_entries.values() if node in entry.record.holders & entry.nodes)
     names = sorted({service_of(slot) for entry in entries for slot in entry.slots})
     return [state.services[name] for name in names if name in state.services]

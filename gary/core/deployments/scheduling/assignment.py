@@ -15,7 +15,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import BootEpochs, ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import is_movable, writes_data
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
@@ -111,7 +113,7 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
         promise
         for promise in state.active_promises.get(slot, ())
         if promise.node in view.alive and not state.is_gone(promise.node) and (promise.node, slot) not in moved_away
-        if not state.is_superseded(promise)
+        if not state.data.is_superseded(promise)
     ]
     if view.faults and (unwritable := view.unwritable):
         return [replace(p, yielding=True) if p.node in unwritable and is_movable(state, p) else p for p in live]
@@ -151,7 +153,7 @@ def _may_try_another_node(state: State, slot: Slot, live: list[Promise]) -> bool
 
     So may a version that is healthy now, as on a draining node. Its earlier failures were not the image's fault.
     """
-    if any(promise.state is PromiseState.HEALTHY and state.is_current(promise) for promise in live):
+    if any(promise.state is PromiseState.HEALTHY and state.versions.is_current(promise) for promise in live):
         return True
     service = state.service(slot)
     has_needs = service is not None and (is_choosy(service) or service.replicate is not None)
@@ -162,7 +164,7 @@ def _is_still_running(state: State, promise: Promise) -> bool:
     """Whether the last report of a node whose agent is down shows a healthy container that should stay there."""
     has_moved = assigned_node(state, promise.slot) not in (None, promise.node)
     is_released = has_moved or is_abandoned(state, promise.node, promise.slot)
-    is_replaced = is_released or state.is_superseded(promise)
+    is_replaced = is_released or state.data.is_superseded(promise)
     return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_replaced
 
 
@@ -189,11 +191,11 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
     A node withdraws only on positive knowledge: the current spec no longer has the slot, or another live node is known
     to run it. The slots of a service that only a newer Gary understands are unknown, so they never count as removed.
     """
-    if state.is_understood(own.slot) and not is_wanted(state, view, own.slot):
+    if state.versions.is_understood(own.slot) and not is_wanted(state, view, own.slot):
         return Withdrawal("no longer part of the deployment")
     if (own.node, own.slot) in state.data_moves.moved_away:
         return Withdrawal("the replica was moved to another node with its data")
-    if state.is_superseded(own):
+    if state.data.is_superseded(own):
         return Withdrawal("another node has taken over the replica's data")
     if (partner := _partner_elsewhere(state, view, own)) is not None:
         return partner
@@ -209,9 +211,9 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
             return Withdrawal(RUNS_ELSEWHERE, rival.node)
     if located := _writer_apart_from_volumes(state, view, own):
         return located
-    if state.has_data(own.slot):
+    if state.data.has_data(own.slot):
         return _data_elsewhere(state, view, own)
-    if service_of(own.slot) not in state.sharing or own.once_healthy or own.state is PromiseState.HEALTHY:
+    if service_of(own.slot) not in state.data.sharing or own.once_healthy or own.state is PromiseState.HEALTHY:
         return None
     if follows_owner(state, own.slot):
         return None
@@ -225,9 +227,13 @@ def is_original(state: State, view: ClusterView, own: Promise, rival: Promise) -
 
     The node then moves its own promise to that generation, so that the older container stays.
     """
-    if not (own.claim < rival.claim and own.generation.order < rival.generation.order) or state.has_data(own.slot):
+    if not (own.claim < rival.claim and own.generation.order < rival.generation.order) or state.data.has_data(own.slot):
         return False
-    is_same = state.is_current(own) and state.is_current(rival) and own.generation.instance == rival.generation.instance
+    is_same = (
+        state.versions.is_current(own)
+        and state.versions.is_current(rival)
+        and own.generation.instance == rival.generation.instance
+    )
     return is_same and is_believed_healthy(own, view) and not own.yielding and own.node not in rival.instead_of
 
 
@@ -270,8 +276,8 @@ def _other_node_with_volumes(state: State, own: Promise) -> NodeId:
     if len(nodes) != 1 or own.node in nodes:
         return ""
     # The home record decides between copies. An old version that writes nothing has no copy.
-    has_record = state.has_data(own.slot) and own.slot in stored_data(state)
-    return "" if has_record and (state.is_current(own) or writes_data(state, own)) else min(nodes)
+    has_record = state.data.has_data(own.slot) and own.slot in stored_data(state)
+    return "" if has_record and (state.versions.is_current(own) or writes_data(state, own)) else min(nodes)
 
 
 def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
@@ -283,7 +289,7 @@ def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) ->
     node = _other_node_with_volumes(state, own)
     if not node or not writes_data(state, own):
         return None
-    is_serving = own.state is PromiseState.HEALTHY and (state.is_current(own) or node not in view.alive)
+    is_serving = own.state is PromiseState.HEALTHY and (state.versions.is_current(own) or node not in view.alive)
     return None if is_serving else Withdrawal(DATA_ELSEWHERE, node)
 
 
@@ -309,7 +315,7 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
     """
     if node := _other_node_with_volumes(state, own):
         return Withdrawal(DATA_ELSEWHERE, node)
-    if own.slot in state.bound_by_adoption and (home := home_of(state, own.slot)) not in ("", own.node):
+    if own.slot in state.data.bound_by_adoption and (home := home_of(state, own.slot)) not in ("", own.node):
         return Withdrawal(DATA_ELSEWHERE, home)
     homes = recorded_home_nodes(state, own.slot)
     if not homes or own.node in homes | places(state, view, own.slot):
@@ -324,10 +330,10 @@ def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) ->
     """
     if _other_node_with_volumes(state, own) in view.alive and not writes_data(state, own):
         return True
-    elsewhere = None if state.has_data(own.slot) else reason_not_to_start(state, view, own)
+    elsewhere = None if state.data.has_data(own.slot) else reason_not_to_start(state, view, own)
     if elsewhere is None or elsewhere.other_node not in view.alive:
         return False
-    writers = {slot for slot in slots_on_same_host(state, own.slot) if state.has_data(slot)}
+    writers = {slot for slot in slots_on_same_host(state, own.slot) if state.data.has_data(slot)}
     return not any(promise.slot in writers for promise in state.promises_of(own.node))
 
 
@@ -401,7 +407,7 @@ def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
     if state.drill:
         return False
-    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*stopped_slots(state).values()}
+    entries = view.entry_nodes | state.data_moves.nodes | state.data.group_nodes | {*stopped_slots(state).values()}
     # A node that keeps the container of a stopped slot must hear of its start or removal.
     entries |= {each.node for each in state.promises if each.old_run and each.state is PromiseState.WITHDRAWN}
     if state.runs_on(view.node) or view.node in entries or (state.take_over and state.take_over.node == view.node):

@@ -8,7 +8,8 @@ from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import GONE, MemberRole, State
+from gary.core.deployments.documents.members import GONE, MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
@@ -115,7 +116,7 @@ class Departure:
 
     def _is_needed_as_voter(self, view: ClusterView) -> bool:
         """Whether a home has yet to replace this node as a voter. Two that left together would take its majority."""
-        here, records = self._node, (entry.record for entry in self._state.group_entries.values())
+        here, records = self._node, (entry.record for entry in self._state.data.group_entries.values())
         homes = {record.home for record in records if here.node in record.all_voters and not record.is_ended}
         return any(home in view.alive for home in homes - {here.node})
 

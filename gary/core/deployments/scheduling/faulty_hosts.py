@@ -6,7 +6,8 @@ fault takes new work only if no other can. So a fault on all hosts moves nothing
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import fault_fitness, faults_for
@@ -26,7 +27,7 @@ def is_movable(state: State, promise: Promise) -> bool:
     A scheduled job can move, because its new node waits for the end of a run. The volumes of a ``partition: heal``
     service count as data. Such a slot moves only as any failing one does, once its container has stopped.
     """
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     if service is None or state.spec is None or service.mode is Mode.GLOBAL:
         return False
     runs_once = is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
@@ -37,7 +38,7 @@ def is_movable(state: State, promise: Promise) -> bool:
 
 
 def writes_data(state: State, promise: Promise) -> bool:
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     return promise.has_anonymous_data or (service is not None and bool(sources(service)))
 
 
@@ -66,6 +67,6 @@ def fault_objection(
 
 def cannot_update(state: State, view: ClusterView, promise: Promise) -> bool:
     """Whether the slot keeps its old container, because its host could not start or announce a new one."""
-    if promise.node not in view.faults or state.is_current(promise):
+    if promise.node not in view.faults or state.versions.is_current(promise):
         return False
-    return any(fault in _BLOCKING_UPDATES for fault in faults_for(view, promise.node, state.promised(promise)))
+    return any(fault in _BLOCKING_UPDATES for fault in faults_for(view, promise.node, state.versions.promised(promise)))

@@ -17,7 +17,8 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot, promised_container
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.scheduled_runs import open_run
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
@@ -85,7 +86,7 @@ class SlotHandovers:
         """
         written, self.anonymous, self._running_jobs = set[Slot](), set(), set(uncopied)
         for promise in state.promises_of(self._node.node):
-            slot, present, service = promise.slot, containers.get(promise.slot, ()), state.promised(promise)
+            slot, present, service = promise.slot, containers.get(promise.slot, ()), state.versions.promised(promise)
             is_mounted = any(container.anonymous_volumes for container in present)
             is_given_up = bool(present) and not is_mounted and promise.state is PromiseState.HEALTHY
             was_written = slot in self._written or promise.has_anonymous_data
@@ -108,7 +109,7 @@ class SlotHandovers:
         """Stop the traffic to the ``exited`` containers. Only the engine can tell whether they must be restarted."""
         by, spec = by_slot(exited), state.spec
         own = (p for p in state.promises_of(self._node.node) if by and promised_container(state, by, p))
-        services = ((promise.slot, state.promised(promise)) for promise in own)
+        services = ((promise.slot, state.versions.promised(promise)) for promise in own)
         self._exited = {slot for slot, service in services if spec and service and not is_job(spec, service)}
 
     def observe_faults(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> None:
@@ -130,7 +131,7 @@ class SlotHandovers:
             return False
         if open_run(state, promise.node, promise.slot) and engine_down_since(self._node, state, promise) is not None:
             return False  # Only the engine can tell how the run ends.
-        return has_better_node(view, promise.node, state.promised(promise))
+        return has_better_node(view, promise.node, state.versions.promised(promise))
 
     # Requests
 
@@ -145,7 +146,11 @@ class SlotHandovers:
         """
         others = (p for slot in current_slots(state, view) for p in live_promises(state, view, slot))
         served = {service_of(promise.slot) for promise in others if promise.node != view.node and serves(promise)}
-        own = (promise for promise in state.promises_of(view.node) if serves(promise) and state.is_current(promise))
+        own = (
+            promise
+            for promise in state.promises_of(view.node)
+            if serves(promise) and state.versions.is_current(promise)
+        )
         self._out_of_service = {p.slot for p in own if service_of(p.slot) in served} - self._running_jobs
         return bool(self._out_of_service)
 
@@ -211,9 +216,9 @@ class SlotHandovers:
         That is so until its anonymous volumes are known to be unwritten. Even then a draining host is expected to come
         back. Gary 0.16 ignores the home record of a slot that has only anonymous volumes.
         """
-        if slot in state.bound_by_adoption:
+        if slot in state.data.bound_by_adoption:
             return True
-        if slot in self.anonymous and not state.has_data(slot) and may_adopt(state, slot):
+        if slot in self.anonymous and not state.data.has_data(slot) and may_adopt(state, slot):
             own = state.promise(self._node.node, slot)
             if not (own and own.is_unwritten):
                 return True

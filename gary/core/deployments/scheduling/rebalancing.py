@@ -135,7 +135,12 @@ def _settled_node(state: State, view: ClusterView, slot: Slot, *, must_serve: bo
     """Return the node of a slot that is up to date and is not moving already; otherwise an empty string."""
     assert state.spec is not None
     promises = live_promises(state, view, slot)
-    if len(promises) != 1 or promises[0].yielding or not state.is_current(promises[0]) or not state.is_understood(slot):
+    if (
+        len(promises) != 1
+        or promises[0].yielding
+        or not state.versions.is_current(promises[0])
+        or not state.versions.is_understood(slot)
+    ):
         return ""
     is_job_slot = is_job(state.spec, state.services[service_of(slot)])
     is_serving = is_believed_healthy(promises[0], view) and serves(promises[0]) and not is_job_slot

@@ -20,7 +20,8 @@ from functools import partial
 from gary.core.deployments.containers.kept_containers import keepers
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -272,7 +273,7 @@ class Recruitment:
         own_share.update(
             m.target for m in state.data_moves.unanswered if m.source == view.node and m.target in view.alive
         )
-        for entry in state.group_entries.values():
+        for entry in state.data.group_entries.values():
             own_share.update(node for node in entry.nodes if entry.record.home == view.node and node in view.alive)
         if state.take_over and state.take_over.node in view.alive:
             own_share.update(node for node in (state.take_over.node,) if rendezvous(node, members)[:1] == [view.node])
@@ -352,7 +353,7 @@ class Recruitment:
         needed = {slot: assignment for slot, assignment in assignments.items() if assignment.is_needed}
         rank_delay_s = self._failover.rank_delay_s(state, view, "") if needed else 0.0
         for slot, assignment in needed.items():
-            if not state.is_understood(slot):
+            if not state.versions.is_understood(slot):
                 continue  # Members with a newer Gary that understands the service will place it.
             if view.refused_members and not assignment.places:
                 self._vacant_since.pop(slot, None)

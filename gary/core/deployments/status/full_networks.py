@@ -20,8 +20,8 @@ def missing_subnets(
     state: State, view: ClusterView, assignments: Iterable[SlotAssignment]
 ) -> Iterator[tuple[NodeId, str]]:
     """Yield the host, if there is one, and the cause. Only a replica's host knows about its shared networks."""
-    allocation = state.allocation
-    full = list(filter(allocation.is_full, state.networks))
+    allocation = state.network.allocation
+    full = list(filter(allocation.is_full, state.network.own))
     for each in assignments:
         name = service_of(each.slot)
         if each.holder is not None and (network := full_network_in(each.holder.reason)):
@@ -39,7 +39,7 @@ def missing_subnets(
 
 def missing_virtual_addresses(state: State) -> Iterator[tuple[str, str]]:
     """Yield the DNS name of each service that gets no virtual address, and the name of the network."""
-    for network in state.networks:
+    for network in state.network.own:
         for key in without_virtual_address(state, network):
             if state.is_network:
                 guests = (each for each in state.guests if service_of(each.slot) == key and each.has_virtual)

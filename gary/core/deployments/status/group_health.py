@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.model.identity import NodeId, Slot
@@ -70,7 +71,7 @@ def awaits_restart(state: State, alive: BootEpochs) -> bool:
         return True
     return any(
         promise.slot in entry.slots
-        for id, entry in state.group_entries.items()
+        for id, entry in state.data.group_entries.items()
         if id not in wanted and not entry.record.is_ended and entry.record.home in alive
         for promise in state.promises_of(entry.record.home)
     )

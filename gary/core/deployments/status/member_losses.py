@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.effects import Event
 from gary.core.nodes.cluster import NodeChange

@@ -41,7 +41,9 @@ def awaited_bytes(state: State, view: ClusterView, assignment: SlotAssignment, r
         if assignment.held and slot in group.slots and group.mode is not Partition.HOLD and is_replicating(state, id):
             if assignment.awaited and group.mode is not Partition.FAILOVER:
                 return 0  # It serves without its agent, because it needs no lease.
-            return _need_if_all_are_short(group_need(state, group.slots), rooms(state.group_entries[id].record.holders))
+            return _need_if_all_are_short(
+                group_need(state, group.slots), rooms(state.data.group_entries[id].record.holders)
+            )
     return _need_if_all_are_short(need, [*filter(could_take, rooms(assignment.places or view.alive))])
 
 

@@ -29,7 +29,7 @@ class ProblemLog:
         large = (each for each in map(state.services.get, state.memory_by_service) if each is not None)
         slots = (f"{each.name}/{index + 1}" for each in large for index in range(each.replicas))
         may_wait = may_wait or any(slot not in state.active_promises for slot in slots)
-        is_full = any(map(state.allocation.is_full, state.networks))
+        is_full = any(map(state.network.allocation.is_full, state.network.own))
         may_wait = may_wait or is_full or any(full_network_in(promise.reason) for promise in state.promises)
         if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings):
             return

@@ -12,7 +12,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.backup_history import backup_of, is_in_future, is_overdue, last_record
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
@@ -171,8 +172,8 @@ def is_left_over(state: State, view: ClusterView, promise: Promise) -> bool:
 
 def is_completed_and_unassigned(state: State, assignment: SlotAssignment) -> bool:
     """Whether the slot is unassigned only because it has completed, and it has no data on an unreachable host."""
-    status = state.last_terminal_statuses.get(assignment.slot)
-    if status is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
+    status = state.exits.last.get(assignment.slot)
+    if status is None or assignment.holder is not None or assignment.held or state.data.has_data(assignment.slot):
         return False
     return state.has_completed(assignment.slot, status.node)
 
@@ -183,7 +184,11 @@ def _published_on(state: State, view: ClusterView, node: NodeId) -> list[Service
 
 def _work_of(state: State, view: ClusterView, node: NodeId) -> _Work:
     running = (p for p in state.promises_of(node) if p.reason_code is not ReasonCode.COMPLETED)
-    services = (state.promised(p) for p in running if not state.is_superseded(p) and not is_left_over(state, view, p))
+    services = (
+        state.versions.promised(p)
+        for p in running
+        if not state.data.is_superseded(p) and not is_left_over(state, view, p)
+    )
     published = _published_on(state, view, node)
     forwards = (network for service in published for network in networks_in_order(state, service))
     return _Work(tuple(filter(None, services)), frozenset(forwards))
@@ -195,7 +200,7 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
     def connects(node: NodeId, peer: NodeId) -> bool:
         """Whether requests may go from ``node`` to ``peer``. Any host may have a client in a shared network."""
         own, served = work.get(node, _Work()), work.get(peer, _Work()).networks
-        return node != peer and bool(served & (own.networks | own.forwards) or served.difference(state.networks))
+        return node != peer and bool(served & (own.networks | own.forwards) or served.difference(state.network.own))
 
     def matters(node: NodeId, fault: HostFault) -> bool:
         own = work[node]
@@ -230,7 +235,7 @@ def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport
             if (port.protocol, port.host) in paths[node].taken_ports:
                 network, name = forwarding_network(state, service), f"port {port.host}/{port.protocol}"
                 cause, fix = f"another program or application also uses {name}", "free the port, or publish another one"
-                if network and node not in state.allocation.subnets(network):
+                if network and node not in state.network.allocation.subnets(network):
                     cause = f"{name} is closed, because the network's address range is in use on the host"
                     fix = "remove the route that overlaps it, or exclude the host with x-gary.entries"
                 yield Problem(node, ProblemCode.PORT_CLOSED, cause, fix)
@@ -410,7 +415,7 @@ def _of_held_replica(
     if any((group.has_copies or group.may_home_serve) and assignment.slot in group.slots for group in groups):
         return
     name, hosts = f"{state.name}/{assignment.slot}", ", ".join(map(names, sorted(assignment.places)))
-    entries = (state.group_entries.get(group.id) for group in groups if assignment.slot in group.slots)
+    entries = (state.data.group_entries.get(group.id) for group in groups if assignment.slot in group.slots)
     holders = " or ".join(sorted(names(node) for entry in entries if entry for node in entry.record.holders))
     first = f", or {holders} with a copy. Only if all are" if holders else ". Only if it is"
     fix = (
@@ -503,8 +508,8 @@ def _of_jobs(state: State, view: ClusterView) -> Iterator[Problem]:
 
 
 def _of_updates(state: State) -> Iterator[Problem]:
-    causes = {service_of(each.slot): f"{each.slot}: {each.reason}" for each in state.failed_updates}
-    causes |= {name: f"Gary rolled it back. {each.reason}" for name, each in state.rolled_back.items()}
+    causes = {service_of(each.slot): f"{each.slot}: {each.reason}" for each in state.updates.failed}
+    causes |= {name: f"Gary rolled it back. {each.reason}" for name, each in state.updates.rolled_back.items()}
     for name in sorted(causes.keys() & state.services.keys()):
         title = f"the update of {state.name}/{name} failed"
         yield Problem("", ProblemCode.UPDATE_FAILED, describe(causes[name]), _read_logs(state, name), title, name)

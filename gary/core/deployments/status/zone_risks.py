@@ -25,7 +25,7 @@ def zone_risks(state: State, view: ClusterView) -> Iterator[tuple[str, str, str]
         return
     if (zone := zone_with_all_members(state, view)) is not None and nodes_outside(view, zone):
         yield zone, "every node that stores the application", _WAIT
-    for id, entry in state.group_entries.items():
+    for id, entry in state.data.group_entries.items():
         group = replicated_groups(state).get(id)
         if group is not None and is_replicating(state, id) and entry.record.home in view.alive:
             if (zone := _with_all_copies(state, view, entry)) is not None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 from gary.spec.hooks import exclusive_hook
@@ -17,7 +18,7 @@ def plan(state: State, service: Service) -> Update:
     A failed rollback pauses instead of rolling back again. Without a ``rollback_config``, a rollback uses the ``order``
     of the update.
     """
-    if service.name not in state.rolled_back:
+    if service.name not in state.updates.rolled_back:
         return service.update
     settings = service.rollback or Update(order=service.update.order)
     return (
@@ -32,7 +33,7 @@ def parallelism(state: State, service: Service) -> int:
         return 0  # The replicas serve nothing, and each one waits for the end of its own run.
     if exclusive_hook(service):
         return 0  # The hooks wait until all old replicas have stopped.
-    return service.rollback_parallelism if service.name in state.rolled_back else service.update_parallelism
+    return service.rollback_parallelism if service.name in state.updates.rolled_back else service.update_parallelism
 
 
 def starts_first(state: State, promise: Promise) -> bool:
@@ -40,19 +41,19 @@ def starts_first(state: State, promise: Promise) -> bool:
     service, before = state.service(promise.slot), state.specs.get(promise.generation)
     if service is None or state.spec is None or plan(state, service).order is not Order.START_FIRST:
         return False
-    is_replaced = not state.is_current(promise) and not awaits_restart(state, promise)
+    is_replaced = not state.versions.is_current(promise) and not awaits_restart(state, promise)
     return is_replaced and not reason_to_stop_first(before, state.spec, service)
 
 
 def wanted_fingerprint(state: State, slot: Slot) -> str:
     """Return the configuration hash that the current spec requires for the slot's container; empty if there is none."""
-    return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
+    return "" if state.effective is None else state.versions.fingerprints.get((state.effective, service_of(slot)), "")
 
 
 def awaits_restart(state: State, promise: Promise) -> bool:
     """Whether the update of the promised container is only a restart, which keeps it."""
-    before, service = state.promised(promise), state.service(promise.slot)
-    if before is None or service is None or state.is_current(promise):
+    before, service = state.versions.promised(promise), state.service(promise.slot)
+    if before is None or service is None or state.versions.is_current(promise):
         return False
     return specs.fingerprint(before) == specs.fingerprint(service)
 
@@ -86,7 +87,7 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
 
 def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
     """Return the slot's restart policy. A deploy that changes only the policy applies without a new container."""
-    service = state.service(promise.slot) if state.is_current(promise) else state.promised(promise)
+    service = state.service(promise.slot) if state.versions.is_current(promise) else state.versions.promised(promise)
     return None if service is None else service.restart
 
 

@@ -10,13 +10,15 @@ from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State, UpdateStage, UpdateStatus
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
 from gary.core.deployments.updates.replica_order import delay_s
 from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
+from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.model import frozen_text
 from gary.model.identity import Generation, Slot
 from gary.model.reasons import ReasonCode
@@ -57,14 +59,16 @@ class UpdateMonitor:
         """Return the slot's update status if its update is being monitored. Close the status of a removed slot."""
         slot, service, pending = stated.slot, state.service(stated.slot), self._pending.get(stated.slot)
         is_withdrawn = stated.state is PromiseState.WITHDRAWN
-        if pending is not None and (is_withdrawn or state.is_current(stated) or pending.generation != state.effective):
+        if pending is not None and (
+            is_withdrawn or state.versions.is_current(stated) or pending.generation != state.effective
+        ):
             del self._pending[slot]
         if service is None or not is_monitored(service) or not is_wanted(state, view, slot):
-            own = state.update_status_of(stated.node, slot)
+            own = state.updates.status_of(stated.node, slot)
             if own is not None and own.stage is not UpdateStage.OVER:
                 draft.record_update_status(replace(own, stage=UpdateStage.OVER, reason=""))
             return None
-        is_reached = state.is_current(stated) or slot in self._pending
+        is_reached = state.versions.is_current(stated) or slot in self._pending
         return update_status_for(state, before) if is_reached and not is_withdrawn else None
 
     def assess(
@@ -82,7 +86,7 @@ class UpdateMonitor:
 
         ``is_alone``: the old container has been removed.
         """
-        service, is_current = state.service(stated.slot), state.is_current(stated)
+        service, is_current = state.service(stated.slot), state.versions.is_current(stated)
         assert service is not None
         if failure := _failure(stated, restart_state) if is_current else self._pending[stated.slot].failure:
             # Keep the first reason, because each new one would be a write to the document.

@@ -10,7 +10,8 @@ from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, P
 from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL, Containers
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.updates import replica_order
@@ -91,7 +92,7 @@ class Replacements:
         not exist, or this host may lack something that the new container needs.
         """
         slot, fingerprint = promise.slot, wanted_fingerprint(state, promise.slot)
-        before, after = state.promised(promise), state.service(slot)
+        before, after = state.versions.promised(promise), state.service(slot)
         present = containers.get(slot, ())
         running = [c for c in present if c.state is ContainerState.RUNNING]
         if not running or before is None or after is None or any(c.labels.fingerprint == fingerprint for c in running):

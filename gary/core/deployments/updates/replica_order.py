@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
@@ -40,14 +41,16 @@ def is_done(state: State, view: ClusterView, slot: Slot) -> bool:
     They are older than the generation that the slot runs now.
     """
     promises = live_promises(state, view, slot) or state.by_slot.get(slot, ())
-    proven = [promise.generation.order for promise in promises if promise.once_healthy and state.is_current(promise)]
+    proven = [
+        promise.generation.order for promise in promises if promise.once_healthy and state.versions.is_current(promise)
+    ]
     return bool(proven) and all(promise.generation.order <= max(proven) for promise in promises)
 
 
 def _keeps_crashing(state: State, view: ClusterView, slot: Slot) -> bool:
     """Whether the updated slot has failed because its program exits, and is healthy on no other node."""
     promises = live_promises(state, view, slot)
-    failing = (each for each in promises if each.state is PromiseState.FAILING and state.is_current(each))
+    failing = (each for each in promises if each.state is PromiseState.FAILING and state.versions.is_current(each))
     has_crashed = any(each.reason_code is ReasonCode.EXITED for each in failing)
     return has_crashed and not any(each.state is PromiseState.HEALTHY for each in promises)
 
@@ -85,7 +88,7 @@ def _progress(state: State, view: ClusterView, name: str) -> _Progress:
         if is_pending and slot not in failed:
             live = [promise for promise in live_promises(state, view, slot) if not cannot_update(state, view, promise)]
             waiting += [slot] if live else []
-            started += [slot] if any(map(state.is_current, live)) or _is_first_start(live) else []
+            started += [slot] if any(map(state.versions.is_current, live)) or _is_first_start(live) else []
             unassigned += not live
         positions[slot] = *before, len(started)
     end = len(waiting), unassigned, len(started)
@@ -113,7 +116,7 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     wait.
     """
     service = state.service(own.slot)
-    if service is None or state.is_current(own) or own.state is not PromiseState.HEALTHY:
+    if service is None or state.versions.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
     progress = _progress(state, view, service.name)
     if parallelism(state, service) == 0 or own.slot in progress.failed:

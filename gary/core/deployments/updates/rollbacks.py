@@ -11,11 +11,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from gary import spec as specs
-from gary.core.deployments.documents.state import Rollback, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import rolled_back_files
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
+from gary.core.deployments.updates.update_records import Rollback
 from gary.model.identity import Generation
 from gary.spec import FailureAction, Service, Spec, SpecError
 
@@ -34,11 +35,11 @@ class RollbackPlan:
 
 def rollback_plan(state: State, view: ClusterView) -> RollbackPlan | None:
     """Return the rollback that this node must write now; None if none is due or another node is responsible."""
-    if state.effective is None or not (state.failed_updates or state.rolled_back):
+    if state.effective is None or not (state.updates.failed or state.updates.rolled_back):
         return None
     own = (service for service in state.services.values() if _is_responsible(state, view, service))
     due = tuple(filter(None, (due_rollback(state, view, service) for service in own)))
-    every = (*state.rolled_back.values(), *due)
+    every = (*state.updates.rolled_back.values(), *due)
     clock = _origin(state).clock + len(every)
     spec = _restored(state, every) if clock > state.effective.clock else None
     return None if spec is None else RollbackPlan(Generation(state.effective.instance, clock, view.node), spec, due)
@@ -51,10 +52,12 @@ def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback 
         return None
     if is_job(state.specs[state.effective], service):
         return None  # The old job would complete and release the services that need the work of the new job.
-    wanted = state.fingerprints[state.effective, service.name]
+    wanted = state.versions.fingerprints[state.effective, service.name]
     for status in failed_updates(state, view, service):
         rollback = Rollback(view.node, service.name, _origin(state), status.before, f"{status.slot}: {status.reason}")
-        if state.fingerprints.get((status.before, service.name), wanted) != wanted and _restored(state, [rollback]):
+        if state.versions.fingerprints.get((status.before, service.name), wanted) != wanted and _restored(
+            state, [rollback]
+        ):
             return rollback
     return None
 
@@ -68,7 +71,7 @@ def _is_responsible(state: State, view: ClusterView, service: Service) -> bool:
 def _origin(state: State) -> Generation:
     """Return the last generation that an operator deployed, ignoring automatic rollbacks."""
     assert state.effective is not None
-    return next((rollback.origin for rollback in state.rolled_back.values()), state.effective)
+    return next((rollback.origin for rollback in state.updates.rolled_back.values()), state.effective)
 
 
 def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
@@ -85,7 +88,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
         if spec is None or before is None or failed is None or before.network_of not in ("", *services):
             return None
         if before.replicate and failed.replicate:
-            common = failed if failed.name in state.sharing else before
+            common = failed if failed.name in state.data.sharing else before
             before = replace(before, group=failed.group, replicate=common.replicate, partition=common.partition)
         services[before.name] = replace(
             before,

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Promise, State, UpdateStage, UpdateStatus
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
+from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.model.identity import Generation, Slot, service_of, slot_order
 from gary.spec import FailureAction, Mode, Service, Update
 
@@ -30,15 +32,15 @@ def update_status_for(state: State, promise: Promise) -> UpdateStatus | None:
     """
     effective, slot = state.effective, promise.slot
     assert effective is not None
-    own, last = state.update_status_of(promise.node, slot), state.last_update_statuses.get(slot)
+    own, last = state.updates.status_of(promise.node, slot), state.updates.last_statuses.get(slot)
     if own is not None and own.generation == effective:
         return None if own.stage is UpdateStage.OVER else own
     before = _last_good(state, slot, last)
-    if before is None and state.is_current(promise):
+    if before is None and state.versions.is_current(promise):
         return None
-    before = effective if service_of(slot) in state.rolled_back else before or promise.generation
+    before = effective if service_of(slot) in state.updates.rolled_back else before or promise.generation
     status = UpdateStatus(promise.node, slot, effective, promise.generation, before, UpdateStage.OPEN)
-    return replace(status, replaces=own.replaces) if own is not None and state.is_current(promise) else status
+    return replace(status, replaces=own.replaces) if own is not None and state.versions.is_current(promise) else status
 
 
 def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generation | None:
@@ -53,16 +55,16 @@ def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generatio
             return last.before
         latest = last.generation
     name = service_of(slot)
-    fingerprint = None if latest is None else state.fingerprints.get((latest, name))
-    is_outdated = any(not state.is_current(promise) for promise in state.active_promises.get(slot, ()))
-    if not is_outdated or not fingerprint or fingerprint == state.fingerprints.get((state.effective, name)):
+    fingerprint = None if latest is None else state.versions.fingerprints.get((latest, name))
+    is_outdated = any(not state.versions.is_current(promise) for promise in state.active_promises.get(slot, ()))
+    if not is_outdated or not fingerprint or fingerprint == state.versions.fingerprints.get((state.effective, name)):
         return None
-    return state.generation_of(slot, {fingerprint})
+    return state.versions.generation_of(slot, {fingerprint})
 
 
 def failed_updates(state: State, view: ClusterView, service: Service) -> list[UpdateStatus]:
     """Return the statuses of the service's slots that failed in the current update, in slot order."""
-    failed = (status for status in state.failed_updates if service_of(status.slot) == service.name)
+    failed = (status for status in state.updates.failed if service_of(status.slot) == service.name)
     return sorted(
         (status for status in failed if is_wanted(state, view, status.slot)), key=lambda status: slot_order(status.slot)
     )

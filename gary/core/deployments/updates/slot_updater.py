@@ -29,7 +29,8 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, retried
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
@@ -144,12 +145,12 @@ class SlotUpdater:
         """Whether the rolling update has reached this slot, so that it may move to the current generation."""
         # Each deploy retries a failing slot, even if its container does not change.
         tries_again = promise.state is PromiseState.FAILING and promise.generation != state.effective
-        if (state.is_current(promise) and not tries_again) or self._is_in_run(state, promise.slot):
+        if (state.versions.is_current(promise) and not tries_again) or self._is_in_run(state, promise.slot):
             return False
         # Wait briefly for an engine that is down: an old container may still run and must not be stopped early.
         if away_since is not None and now - away_since < ENGINE_FAILOVER_S:
             return False
-        return state.is_understood(promise.slot) and (
+        return state.versions.is_understood(promise.slot) and (
             promise.slot in self._start_first or not waits_for(state, view, promise)
         )
 
@@ -224,7 +225,7 @@ class SlotUpdater:
     def _updated(self, state: State, promise: Promise, container: Container | None) -> Promise:
         """Return ``promise`` at the current generation. The container is replaced only if its configuration changed."""
         assert state.effective is not None
-        is_same = state.is_current(promise)
+        is_same = state.versions.is_current(promise)
         if container is not None and awaits_restart(state, promise):
             promise = replace(promise, old_run=run_mark(container))
         self._start_first.end(promise.slot)
@@ -277,7 +278,7 @@ class SlotUpdater:
             restart_state = self._restart_states.get(promise.slot, RestartState())
             is_alone = len(containers.get(promise.slot, ())) <= 1
             status = self._monitor.assess(state, status, stated, restart_state, now, wake_up, is_alone=is_alone)
-        if status != state.update_status_of(promise.node, promise.slot):
+        if status != state.updates.status_of(promise.node, promise.slot):
             draft.record_update_status(status)
 
     # Containers
@@ -355,7 +356,7 @@ def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> 
 
 def is_replacement(state: State, promise: Promise, container: Container) -> bool:
     """Whether ``container`` is the slot's next container: created for an update, or started by ``start-first``."""
-    if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
+    if state.versions.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
         return False
     if awaits_restart(state, promise):
         return False

@@ -56,7 +56,7 @@ class StartFirst:
         """Begin or continue tracking the slot's new container. Return the container, if any, and its restart state."""
         assert state.effective is not None
         service = state.services[service_of(slot)]
-        wanted = Wanted(service, state.fingerprints[state.effective, service.name])
+        wanted = Wanted(service, state.versions.fingerprints[state.effective, service.name])
         container = next(
             (candidate for candidate in present if candidate.labels.fingerprint == wanted.fingerprint), None
         )

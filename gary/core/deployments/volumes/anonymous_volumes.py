@@ -5,8 +5,8 @@ Only the node knows these volumes, because an image can declare them. It tells t
 - *Not known yet*: the promise has no mark. The slot waits for its host (``home_nodes.reserved_for``).
 - *Unwritten*: for ``SETTLE_S``, they have had only the image's files. The promise ``is_unwritten``, and the slot fails
   over. The node keeps looking. A planned stop still leaves the slot here, because some programs write when they exit.
-- *Written*: the slot *adopts* them for good (``State.adopted``), and gets a home like a slot with a named volume. A
-  take-over adopts Compose's volumes at once.
+- *Written*: the slot *adopts* them for good (``State.data.adopted``), and gets a home like a slot with a named volume.
+  A take-over adopts Compose's volumes at once.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import Final
 
 from gary.core.deployments.backups.restores import missing_files
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_places import is_abandoned
 from gary.core.deployments.volumes.home_nodes import GUESSED_TURN, home_of, may_adopt, may_have_written
@@ -54,7 +55,7 @@ class WriteWatch:
             own
             for own in state.promises
             if own.node == node and (own.has_anonymous_data or own.is_stopped or own.slot in mounted)
-            if own.is_unwritten or (own.slot not in state.adopted and _has_slot(state, own))
+            if own.is_unwritten or (own.slot not in state.data.adopted and _has_slot(state, own))
             if may_adopt(state, own.slot)
             if own.slot not in missing_files(state, node)
         ]
@@ -62,7 +63,7 @@ class WriteWatch:
     def is_urgent(self, state: State) -> bool:
         """Whether a slot that can write depends on the next look to get a home."""
         unwritten = (slot for slot, is_written in self._is_written.items() if not is_written)
-        return any(slot in self._mounted() and not state.has_data(slot) for slot in unwritten)
+        return any(slot in self._mounted() and not state.data.has_data(slot) for slot in unwritten)
 
     def learn(self, state: State, slots: Sequence[Slot], found: Mapping[DataMount, Directory]) -> None:
         """Judge a look at the volumes of ``slots``."""
@@ -86,14 +87,14 @@ class WriteWatch:
             is_written = self._is_written.get(slot)
             is_settled = self._node.clock.now >= self._since[slot][1] + SETTLE_S
             is_unwritten = is_settled and (own.is_unwritten if is_written is None else not is_written)
-            if is_unwritten != own.is_unwritten and not (is_unwritten and state.has_data(slot)):
+            if is_unwritten != own.is_unwritten and not (is_unwritten and state.data.has_data(slot)):
                 draft.promise(replace(own, is_unwritten=is_unwritten))
-            if is_written and slot not in state.adopted and _has_slot(state, own):
+            if is_written and slot not in state.data.adopted and _has_slot(state, own):
                 _adopt(self._node, state, draft, slot)
         _keep_homes(self._node, state, draft)
 
     def _first_seen(self, state: State, own: Promise) -> tuple[object, float]:
-        version = own.claim, state.fingerprints.get((own.generation, service_of(own.slot)))
+        version = own.claim, state.versions.fingerprints.get((own.generation, service_of(own.slot)))
         if own.slot not in self._since and own.is_unwritten:  # The agent has restarted.
             return version, -math.inf
         known = self._since.get(own.slot)
@@ -114,29 +115,29 @@ def _has_slot(state: State, own: Promise) -> bool:
 
 def _may_be_copy(state: State, node: NodeId, slot: Slot) -> bool:
     """Whether Gary may have copied files into the slot's volumes. Those keep their times, as an image's files do."""
-    had_home = slot in state.recorded_homes and not state.has_data(slot)
+    had_home = slot in state.data.recorded_homes and not state.data.has_data(slot)
     return had_home or any(slot in move.slots for move in state.sends) or any(r.node == node for r in state.restores)
 
 
 def _adopt(here: MemberNode, state: State, draft: Draft, slot: Slot) -> None:
     """A home from the time of a named volume or of replication counts again, so it must be this node."""
     draft.adopt(slot, has_volumes=True)
-    service, home = state.service(slot), state.home_by_slot.get(slot)
+    service, home = state.service(slot), state.data.home_by_slot.get(slot)
     if service is not None and has_only_anonymous_data(service) and (home is None or home.node != here.node):
-        is_first = slot not in state.recorded_homes and slot not in state.latest_moves
+        is_first = slot not in state.data.recorded_homes and slot not in state.data.latest_moves
         take_home(here, state, draft, slot, (), 0 if is_first else None)
 
 
 def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
     """Cover the ways in which data gets to a node without a home record: through Gary 0.16, or in another's group."""
-    for slot in sorted(state.bound_by_adoption):
+    for slot in sorted(state.data.bound_by_adoption):
         home = home_of(state, slot)
         if home != here.node:
             is_stopped_here = not home and state.stopped_on.get(slot) == here.node
             if is_stopped_here or _is_in_store_of(state, here.node, slot):
                 take_home(here, state, draft, slot, ())
         elif target := _target_of_finished_move(state, here.node, slot):
-            draft.move(MoveOrder(slot, state.next_turn(slot), target))
+            draft.move(MoveOrder(slot, state.data.next_turn(slot), target))
         elif (here.node, slot) in state.releases:
             draft.cancel_release(slot)  # The slot is back, and older members would not wait for it.
 
@@ -145,7 +146,7 @@ def _is_in_store_of(state: State, node: NodeId, slot: Slot) -> bool:
     """Whether the slot belongs to the replicated group of another slot, and ``node`` is the home of that."""
     return any(
         slot in entry.slots[1:] and node == entry.record.home == home_of(state, entry.slots[0])
-        for entry in state.group_entries.values()
+        for entry in state.data.group_entries.values()
         if not entry.record.is_ended
     )
 
@@ -159,11 +160,11 @@ def _target_of_finished_move(state: State, source: NodeId, slot: Slot) -> NodeId
 def bind_to_lost_node(state: State, node: NodeId, draft: Draft) -> None:
     """Make ``node`` the home of the slots that wait for it, because its promises end with its membership."""
     for slot in _awaiting(state, node):
-        if slot not in state.adopted and may_adopt(state, slot) and not state.has_data(slot):
+        if slot not in state.data.adopted and may_adopt(state, slot) and not state.data.has_data(slot):
             draft.adopt(slot, has_volumes=True)
-            draft.move(MoveOrder(slot, state.next_turn(slot), node))
+            draft.move(MoveOrder(slot, state.data.next_turn(slot), node))
     for slot in (promise.slot for promise in state.promises_of(node)):
-        is_recorded = slot in state.home_by_slot or slot in state.latest_moves
+        is_recorded = slot in state.data.home_by_slot or slot in state.data.latest_moves
         if not is_recorded and home_of(state, slot) == node:
             draft.move(MoveOrder(slot, GUESSED_TURN, node))
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from gary.core.deployments.documents.state import MemberRole, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_groups, stored_sources
 from gary.core.deployments.volumes.data_moves import stopping_moves
@@ -37,9 +38,9 @@ def misplaced_data(
     """The part of ``missing_data`` that the document and the last look at the disk decide."""
     if (gate := here.data_gate(id)) and (lack := gate.lack(slot, service)):
         return lack
-    if not service.mounts or not index_of(slot).isdecimal() or not (names := state.locations.names_used(service)):
+    if not service.mounts or not index_of(slot).isdecimal() or not (names := state.data.locations.names_used(service)):
         return _awaited_report(here, id, state) if _may_have_adopted_data(state, slot, service) else None
-    locations, name_of = state.locations, here.cluster.display_name
+    locations, name_of = state.data.locations, here.cluster.display_name
     is_current = state.service(slot) == service
     needed = locations.needed_by(slot) if is_current else [c for c in locations.used_by(slot, service) if c.node]
     may_be_old = not needed or any(claim.since < state.first_clock for claim in needed)
@@ -51,7 +52,7 @@ def misplaced_data(
         return MissingContent(f"{cause}: {release}")
     if _is_in_other_store(state, here.node, slot, names):
         return MissingContent("waiting until data is moved out of replicated storage")
-    moving = (state.recorded_homes.get(each) for move in stopping_moves(state, here.node) for each in move.slots)
+    moving = (state.data.recorded_homes.get(each) for move in stopping_moves(state, here.node) for each in move.slots)
     if any(home and overlaps(names, locations.names(home.sources)) for home in moving):
         return MissingContent("waiting until the move of its data has ended")
     nodes = {claim.node for claim in needed}
@@ -64,7 +65,7 @@ def misplaced_data(
 def _has_unrecorded_data(state: State, slot: Slot) -> bool:
     """Whether the slot may have run in format 1, on a host that nothing in the document names."""
     is_early = any((instance, slot) in state.early_slots for instance in state.instances)
-    return is_early and state.has_data(slot) and slot not in state.latest_moves and not home_of(state, slot)
+    return is_early and state.data.has_data(slot) and slot not in state.data.latest_moves and not home_of(state, slot)
 
 
 def _may_have_adopted_data(state: State, slot: Slot, service: Service) -> bool:
@@ -82,10 +83,13 @@ def _awaited_report(here: MemberNode, id: DeploymentId, state: State) -> Missing
 
 def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str]) -> bool:
     """Whether a replicated group on ``node`` has some of the data, and would not give it to ``slot``."""
-    for entry in state.group_entries.values():
+    for entry in state.data.group_entries.values():
         if entry.record.is_ended or entry.record.home != node:
             continue
-        stored, group = state.locations.names(stored_sources(state, entry)), replicated_groups(state).get(entry.group)
+        stored, group = (
+            state.data.locations.names(stored_sources(state, entry)),
+            replicated_groups(state).get(entry.group),
+        )
         if group is None:
             is_other_replica = slot not in entry.slots and service_of(slot) in map(service_of, entry.slots)
             if overlaps(names, stored) and not is_other_replica:

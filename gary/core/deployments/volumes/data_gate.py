@@ -18,7 +18,8 @@ from typing import Final, TypeVar
 
 from gary.core.deployments.backups.restores import missing_files
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.ignored_directories import IgnoredDirectories
@@ -93,7 +94,7 @@ class DataGate:
 
     @property
     def has_anonymous_volumes(self) -> bool:
-        return bool(self._unadopted or self._sync.state.adopted)
+        return bool(self._unadopted or self._sync.state.data.adopted)
 
     # Passing the gate
 

@@ -60,7 +60,7 @@ def omitted_mounts(state: State, slots: Iterable[Slot]) -> tuple[OmittedMount, .
         if (reason := _reason_to_omit(service, mount))
     ]
     mounted = {source_of(mount) for _, _, mount in _writable(state, slots)}
-    homes = (state.home_by_slot[slot] for slot in slots if slot in state.home_by_slot)
+    homes = (state.data.home_by_slot[slot] for slot in slots if slot in state.data.home_by_slot)
     former = ((home.slot, source) for home in homes for source in home.sources if source not in mounted)
     return (*omitted, *(OmittedMount(slot, source, "the service no longer writes to it") for slot, source in former))
 
@@ -82,8 +82,8 @@ def data_left_behind(state: State, slots: Sequence[Slot]) -> str:
 def data_without_writer(state: State, slots: Iterable[Slot]) -> str:
     """Return a sentence about data that one of ``slots`` reads, and that only an earlier version has written."""
     for slot in slots:
-        for claim in state.locations.needed_by(slot):
-            if not state.locations.is_covered(claim.name):
+        for claim in state.data.locations.needed_by(slot):
+            if not state.data.locations.is_covered(claim.name):
                 return (
                     f"{claim.name} is not copied, because it is only mounted read-only; list it in the reader's "
                     "x-gary.include_data, or in x-gary.same_everywhere"
@@ -97,7 +97,7 @@ def data_group(state: State, node: NodeId, slots: Iterable[Slot]) -> tuple[Slot,
     Replicas of one service share their named volumes if they are on the same host.
     """
     promised = (promise.slot for promise in state.promises_of(node))
-    stored = (slot for slot in state.home_by_slot if home_of(state, slot) == node)
+    stored = (slot for slot in state.data.home_by_slot if home_of(state, slot) == node)
     local = {slot for slot in (*promised, *stored) if (s := state.service(slot)) and s.mode is Mode.REPLICATED}
     group, pending = set(slots), list(slots)
     while pending:

@@ -22,7 +22,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.backups.restores import unfinished
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
@@ -64,7 +65,9 @@ def obstacle(state: State, view: ClusterView, move: DataMove) -> str:
     promised = {promise.slot for promise in state.promises_of(move.source)}
     for slot in move.slots:
         home = home_of(state, slot)
-        is_released = state.has_data(slot) and home != move.source and (bool(home) or slot in state.latest_moves)
+        is_released = (
+            state.data.has_data(slot) and home != move.source and (bool(home) or slot in state.data.latest_moves)
+        )
         has_rival = any(promise.node != move.source for promise in live_promises(state, view, slot))
         is_on_source = slot in promised or (home == move.source and not state.wants(slot))
         if is_released or has_rival or not is_on_source or state.is_gone(move.source):
@@ -111,10 +114,10 @@ def paused_slots(state: State, node: NodeId) -> dict[Slot, str]:
 
 def moved_sources(state: State, move: DataMove, slot: Slot) -> tuple[str, ...]:
     """Return the volumes and paths of ``slot`` that ``move`` has copied. The file may have changed since."""
-    service, home = state.service(slot), state.recorded_homes.get(slot)
+    service, home = state.service(slot), state.data.recorded_homes.get(slot)
     if service is not None and digest_of(state, move.slots) == move.digest:
         return sources(service)
-    names = state.locations.names
+    names = state.data.locations.names
     copied = names(found.mount.name for found in move.data if found.mount.kind is not DataKind.ANONYMOUS)
     return () if home is None else tuple(source for source in home.sources if overlaps(names((source,)), copied))
 

@@ -2,7 +2,7 @@
 
 Home records, moves, locations, releases and the promises of stopped slots each say part of it, and outdate each other.
 Released nodes need all of them, so they stay in the document, but only this package reads and writes them. Other code
-asks this module, ``home_nodes`` or, about one volume, ``State.locations``. It writes through ``home_records``.
+asks this module, ``home_nodes`` or, about one volume, ``State.data.locations``. It writes through ``home_records``.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def data_nodes(state: State, slots: Iterable[Slot]) -> dict[Slot, NodeId]:
 
 def volume_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
     """Return the nodes with the named volumes and paths that ``slot`` mounts. With several, it can start on none."""
-    return state.locations.nodes_of(slot) if has_any_data(state) else frozenset()
+    return state.data.locations.nodes_of(slot) if has_any_data(state) else frozenset()
 
 
 def has_any_data(state: State) -> bool:
@@ -58,23 +58,23 @@ def has_any_data(state: State) -> bool:
 
 def stored_data(state: State) -> Mapping[Slot, StoredData]:
     """Return the valid data of each slot, even if the slot has been scaled down or no longer mounts it."""
-    return state.home_by_slot
+    return state.data.home_by_slot
 
 
 def data_on(state: State, node: NodeId) -> Mapping[Slot, StoredData]:
     """Return each slot's data on ``node``, even if a copy from the other side of a partition takes precedence."""
-    return state.data_at(node)
+    return state.data.data_at(node)
 
 
 def data_names(state: State, slot: Slot, sources: Iterable[str]) -> list[str]:
     """Return the ``sources`` of a slot's data as users see them, with the anonymous volumes that bind it."""
-    return [*sources, *(["anonymous volumes"] if slot in state.bound_by_adoption else [])]
+    return [*sources, *(["anonymous volumes"] if slot in state.data.bound_by_adoption else [])]
 
 
 def newest_data(state: State) -> dict[NodeId, list[str]]:
     """Return the volumes and paths whose newest data each node has, as users see them."""
     running = ((p.slot, p.node) for own in state.active_promises.values() for p in own if p.has_anonymous_data)
-    places = {(claim.node, claim.name) for claim in state.locations.newest() if claim.node}
+    places = {(claim.node, claim.name) for claim in state.data.locations.newest() if claim.node}
     places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *state.stopped_on.items())}
     found: dict[NodeId, list[str]] = {}
     for node, name in sorted(places):
@@ -95,7 +95,7 @@ def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
 def services_with_anonymous_data(state: State) -> list[str]:
     """Return the services that only anonymous volumes keep on their hosts: written ones, or ones not known yet."""
     unknown = (each.slot for own in state.active_promises.values() for each in own if may_have_written(state, each))
-    names = {service_of(slot) for slot in (*state.bound_by_adoption, *unknown)}
+    names = {service_of(slot) for slot in (*state.data.bound_by_adoption, *unknown)}
     return sorted(name for name in names if has_only_anonymous_data(state.services[name]))
 
 
@@ -104,8 +104,8 @@ def assigned_node(state: State, slot: Slot) -> NodeId | None:
 
     It is empty if the slot may start on any node, and None if there is no such order.
     """
-    order = state.latest_moves.get(slot)
-    return None if order is None or slot in state.home_by_slot else order.to
+    order = state.data.latest_moves.get(slot)
+    return None if order is None or slot in state.data.home_by_slot else order.to
 
 
 def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:

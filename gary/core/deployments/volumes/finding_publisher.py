@@ -46,7 +46,7 @@ class FindingPublisher:
             self._sync.write(draft, here.clock.now)
 
     def _of_certificates(self, state: State, published: set[DataFinding], wake_up: WakeUp) -> set[DataFinding]:
-        if self._certificates is None and state.shared and state.spec and any(https_domains(state.spec)):
+        if self._certificates is None and state.network.shared and state.spec and any(https_domains(state.spec)):
             from gary.core.deployments.networks.https.certificate_watch import CertificateWatch
 
             self._certificates = CertificateWatch(self._id, self._node)

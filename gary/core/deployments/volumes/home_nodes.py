@@ -20,7 +20,8 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import replace
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.volume_locations import HomeRecord, slots_together
@@ -35,19 +36,19 @@ GUESSED_TURN = 0
 
 def uses_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` writes data that is tied to its host, or uses data that another service has written."""
-    if state.has_data(slot) or service_of(slot) in state.sharing:
+    if state.data.has_data(slot) or service_of(slot) in state.data.sharing:
         return True
-    return bool((state.homes or state.located) and state.locations.needed_by(slot))
+    return bool((state.homes or state.located) and state.data.locations.needed_by(slot))
 
 
 def home_of(state: State, slot: Slot) -> NodeId:
     """Return the node that has the slot's data; empty if the slot is stateless or has not started yet."""
-    if not state.has_data(slot):
+    if not state.data.has_data(slot):
         return ""
-    stated, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
+    stated, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
     if stated is not None:
         return stated.node
-    if located := state.locations.nodes_of(slot):
+    if located := state.data.locations.nodes_of(slot):
         return min(located)
     if moved is not None:
         return moved.to
@@ -56,9 +57,9 @@ def home_of(state: State, slot: Slot) -> NodeId:
 
 def recorded_home_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
     """Return the nodes that have recorded that they have the data that ``slot`` uses."""
-    is_own = state.has_data(slot) and bool(home_of(state, slot))
+    is_own = state.data.has_data(slot) and bool(home_of(state, slot))
     using = (slot,) if is_own else slots_on_same_host(state, slot)
-    return frozenset(state.home_by_slot[other].node for other in using if other in state.home_by_slot)
+    return frozenset(state.data.home_by_slot[other].node for other in using if other in state.data.home_by_slot)
 
 
 def demoted_home(state: State, node: NodeId, slot: Slot) -> HomeRecord | None:
@@ -66,7 +67,7 @@ def demoted_home(state: State, node: NodeId, slot: Slot) -> HomeRecord | None:
 
     This is for a node that recorded itself as the home node before it learned of the others, and has no data yet.
     """
-    own = state.data_at(node).get(slot)
+    own = state.data.data_at(node).get(slot)
     others = [home for home in state.homes if home.slot == slot and home.node != node]
     if own is None or not any(home.turn == own.turn for home in others):
         return None
@@ -107,7 +108,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     Anonymous volumes that may have been written reserve a slot too (see ``anonymous_volumes``).
     """
     service = state.service(slot)
-    if service is None or (state.has_data(slot) and slot in state.latest_moves):
+    if service is None or (state.data.has_data(slot) and slot in state.data.latest_moves):
         return frozenset()
     return frozenset(
         promise.node
@@ -140,11 +141,11 @@ def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[No
     if home:
         return frozenset((home,))
     together = slots_on_same_host(state, slot)
-    if located := next(filter(None, map(state.locations.nodes_of, (slot, *together))), None):
+    if located := next(filter(None, map(state.data.locations.nodes_of, (slot, *together))), None):
         return frozenset((min(located),))
     # Once data exists, the slots that only read it do not count. Two of them would keep each other away from it.
     has_home = any(home_of(state, companion) for companion in together)
-    deciding = filter(state.has_data, together) if has_home else together
+    deciding = filter(state.data.has_data, together) if has_home else together
     nodes = {_node_with_data(state, view, companion) for companion in deciding} - {""}
     if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
@@ -153,8 +154,8 @@ def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[No
 
 def _may_have_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` is stateful but has no confirmed home node, so a node with leftover data may have its data."""
-    moved = state.latest_moves.get(slot)
-    if not state.has_data(slot) or slot in state.home_by_slot:
+    moved = state.data.latest_moves.get(slot)
+    if not state.data.has_data(slot) or slot in state.data.home_by_slot:
         return False
     if moved is not None:
         return moved.turn == GUESSED_TURN
@@ -172,19 +173,21 @@ def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
     return tuple(
         slot
         for slot in state.replicas
-        if state.has_data(slot) and not home_of(state, slot) and slot not in state.latest_moves
+        if state.data.has_data(slot) and not home_of(state, slot) and slot not in state.data.latest_moves
     )
 
 
 def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
     """Return the other slots that must run on the same node as ``slot``, because their services share data."""
-    return slots_together(state.services, state.sharing.get(service_of(slot), ()), slot)
+    return slots_together(state.services, state.data.sharing.get(service_of(slot), ()), slot)
 
 
 def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:
     """Whether ``slot`` cannot move without leaving data behind. ``anonymous``: the slots with anonymous volumes."""
     together = (slot, *slots_on_same_host(state, slot))
-    return any(state.has_data(each) or each in anonymous or state.locations.needed_by(each) for each in together)
+    return any(
+        state.data.has_data(each) or each in anonymous or state.data.locations.needed_by(each) for each in together
+    )
 
 
 def works_with_data(state: State, slot: Slot, service: Service, anonymous: Container[Slot]) -> bool:

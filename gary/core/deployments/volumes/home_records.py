@@ -12,7 +12,8 @@ from gary.core.deployments.containers.reconciler import (
 )
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import replicated_slots
@@ -38,10 +39,10 @@ def record_home(
     is_synced_with_all: bool,
 ) -> None:
     """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
-    node, slot, service = here.node, promise.slot, state.promised(promise)
+    node, slot, service = here.node, promise.slot, state.versions.promised(promise)
     if service is None:
         return
-    if not state.has_data(slot):
+    if not state.data.has_data(slot):
         _follow_unbound_slot(state, promise, draft)
         return
     may_make_paths = any(has_initial_contents(service, mount) for mount in service.mounts) or mounts_new_directory(
@@ -49,15 +50,15 @@ def record_home(
     )
     if may_make_paths and promised_container(state, containers, promise) is None:
         return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
-    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
-    written, locations = specs.sources(service), state.locations
+    home, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
+    written, locations = specs.sources(service), state.data.locations
     released = (claim.name for claim in locations.used_by(slot, service) if not claim.node)
     is_released = not set(locations.names(written)).isdisjoint(released)
     if home is not None and (home.node != node or (set(written) <= set(home.sources) and not is_released)):
         return
     if not is_synced_with_all or missing_data(here, id, state, slot, service) or locations.nodes_of(slot) - {node}:
         return
-    if home is None and slot not in state.recorded_homes and (moved is None or moved.to in ("", node)):
+    if home is None and slot not in state.data.recorded_homes and (moved is None or moved.to in ("", node)):
         turn = 0 if moved is None else moved.turn
         if turn or is_released:
             take_home(here, state, draft, slot, written, turn)
@@ -80,22 +81,22 @@ def take_home(
     Without a ``turn``, the new record outranks all that this node knows.
     """
     assert state.effective is not None
-    index, turn = index_of(slot), state.next_turn(slot) if turn is None else turn
+    index, turn = index_of(slot), state.data.next_turn(slot) if turn is None else turn
     # The new record replaces this node's earlier one, which may be the only claim to other volumes.
     earlier = {source for home in state.homes if (home.slot, home.node) == (slot, here.node) for source in home.sources}
     for source in sorted(earlier.difference(sources)):
-        if (claim := state.locations.find(source, index)) is not None:
+        if (claim := state.data.locations.find(source, index)) is not None:
             draft.locate(claim)
-    since = since_after(state.locations.claims_to(sources, index), state.effective.clock, turn)
-    if turn >= state.next_turn(slot):
+    since = since_after(state.data.locations.claims_to(sources, index), state.effective.clock, turn)
+    if turn >= state.data.next_turn(slot):
         draft.move(MoveOrder(slot, turn, here.node))
     draft.settle(HomeRecord(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
 
 
 def take_back(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...]) -> None:
     """Stay the slot's home node, even if the target of a move has taken it without this node knowing."""
-    if (home := state.home_by_slot.get(slot)) is not None and home.node == here.node:
-        take_home(here, state, draft, slot, sources, state.next_turn(slot) + 1)
+    if (home := state.data.home_by_slot.get(slot)) is not None and home.node == here.node:
+        take_home(here, state, draft, slot, sources, state.data.next_turn(slot) + 1)
 
 
 def give_way(state: State, draft: Draft, node: NodeId, slot: Slot) -> bool:
@@ -110,7 +111,7 @@ def released_with(state: State, slot: Slot) -> list[Location]:
     """Return the data that a release of ``slot`` gives up: all that it mounts, unless only others write to it."""
     if (service := state.service(slot)) is None:
         return []
-    locations, written = state.locations, state.locations.names(specs.sources(service))
+    locations, written = state.data.locations, state.data.locations.names(specs.sources(service))
     return [c for c in locations.used_by(slot, service) if c.name in written or not locations.is_written(c.name)]
 
 
@@ -120,16 +121,16 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
     ``anonymous_on``: a node that has anonymous volumes of the slot, which the document may not show yet.
     """
     assert state.effective is not None
-    locations = state.locations
+    locations = state.data.locations
     for claim in released_with(state, slot):
         for name in locations.names((claim.name,)):
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
             draft.locate(Location(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
-    has_record = state.has_data(slot) or slot in state.home_by_slot
+    has_record = state.data.has_data(slot) or slot in state.data.home_by_slot
     if has_record:
-        draft.move(MoveOrder(slot, state.next_turn(slot), to))
-    if not has_record or slot in state.bound_by_adoption:
+        draft.move(MoveOrder(slot, state.data.next_turn(slot), to))
+    if not has_record or slot in state.data.bound_by_adoption:
         nodes += [promise.node for promise in state.active_promises.get(slot, ())]
     for node in filter(None, nodes):
         draft.release(node, slot)
@@ -149,34 +150,34 @@ def assign_found(draft: Draft, name: str, slots: Mapping[Slot, NodeId], volumes:
 def assign_first(state: State, draft: Draft, slots: Iterable[Slot], node: NodeId) -> None:
     """Bind ``slots`` of a new deployment to ``node``, whatever data an earlier one with its name has left."""
     assert state.effective is not None
-    for slot in filter(state.has_data, slots):
+    for slot in filter(state.data.has_data, slots):
         draft.move(MoveOrder(slot, 1, node))
-        for name in state.locations.names(specs.sources(state.services[service_of(slot)])):
+        for name in state.data.locations.names(specs.sources(state.services[service_of(slot)])):
             draft.locate(Location(name, index_of(slot), node, state.effective.clock, 1))
 
 
 def _follow_unbound_slot(state: State, promise: Promise, draft: Draft) -> None:
     """Move the home of a slot that replication or a take-over once bound to another node. It may count again."""
-    slot, entries = promise.slot, [entry for entry in state.group_entries.values() if promise.slot in entry.slots]
-    was_bound = bool(entries) or slot in state.adopted
+    slot, entries = promise.slot, [entry for entry in state.data.group_entries.values() if promise.slot in entry.slots]
+    was_bound = bool(entries) or slot in state.data.adopted
     if not was_bound or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
         return
-    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
+    home, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
     service = state.service(slot)
     if home is not None and service is not None and not set(home.sources) <= set(specs.sources(service)):
         return  # The volumes that it no longer mounts have stayed behind.
     bound_to = home.node if home is not None else "" if moved is None else moved.to
     if bound_to not in ("", promise.node) and state.active_promises[slot][0].node == promise.node:
-        draft.move(MoveOrder(slot, state.next_turn(slot), promise.node))
+        draft.move(MoveOrder(slot, state.data.next_turn(slot), promise.node))
 
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
     """Take over the slots' data records from this host's previous node id, after the agent's disk was lost."""
-    replicated = {slot for entry in state.group_entries.values() if entry.nodes for slot in entry.slots}
-    for slot, home in state.home_by_slot.items():
+    replicated = {slot for entry in state.data.group_entries.values() if entry.nodes for slot in entry.slots}
+    for slot, home in state.data.home_by_slot.items():
         # Replicated data may have been lost with the disk, so it returns through a failover or a promotion.
         if home.node in here.enrolment.former and containers.get(slot) and slot not in replicated:
-            claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
+            claims = {source: state.data.locations.find(source, index_of(slot)) for source in home.sources}
             kept = tuple(source for source, claim in claims.items() if claim and claim.node in (home.node, here.node))
             take_home(here, state, draft, slot, kept, home.turn + 1)
 

@@ -19,8 +19,8 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     loss (rule 11). This applies to every slot on the node, because they use the same path, until an operator releases a
     slot.
     """
-    here = state.data_at(node)
-    move = state.latest_moves.get(slot)
+    here = state.data.data_at(node)
+    move = state.data.latest_moves.get(slot)
     is_released = move is not None and move.turn > 0 and slot not in here
     had = () if is_released else {source for home in here.values() for source in home.sources}
     wanted = (mount.source for mount in service.mounts if has_initial_contents(service, mount))

@@ -72,5 +72,5 @@ def _uses(state: State) -> Iterator[tuple[str, NodeId, Slot]]:
     for home in state.homes:
         yield from ((source, home.node, home.slot) for source in home.sources if source.startswith("/"))
     for promise in state.promises:
-        if promise.once_healthy and (service := state.promised(promise)) is not None:
+        if promise.once_healthy and (service := state.versions.promised(promise)) is not None:
             yield from ((source, promise.node, promise.slot) for source in host_sources(service))

@@ -36,17 +36,19 @@ def homes_to_retain(
     """
     if state.drill is not None:  # Its data is deleted with it.
         return []
-    last, locations = state.before_removal, state.before_removal.locations
+    last, locations = state.before_removal, state.before_removal.data.locations
     copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
     # The next deploy may not replicate their anonymous volumes, and must still wait for them.
-    adopted = last.adopted.union(each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied)
+    adopted = last.data.adopted.union(
+        each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied
+    )
     homes = [
         HomeRecord(move.to, slot, move.turn, 0, (), name_of(move.to))
-        for slot, move in last.latest_moves.items()
-        if move.to and slot not in last.recorded_homes
+        for slot, move in last.data.latest_moves.items()
+        if move.to and slot not in last.data.recorded_homes
     ]
-    own = (home for slot, home in last.data_at(node).items() if last.home_by_slot[slot].node in expelled)
-    for home in dict.fromkeys((*last.home_by_slot.values(), *own)):
+    own = (home for slot, home in last.data.data_at(node).items() if last.data.home_by_slot[slot].node in expelled)
+    for home in dict.fromkeys((*last.data.home_by_slot.values(), *own)):
         claims = {source: locations.find(source, index_of(home.slot)) for source in home.sources}
         kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
         if kept or not home.sources or home.slot in adopted:
@@ -90,11 +92,11 @@ def _released_without_successor(state: State) -> Iterator[HomeRecord]:
 
     The former home may not know of it. If a later deploy started empty, that node's older data would win on its return.
     """
-    for slot, move in state.latest_moves.items():
+    for slot, move in state.data.latest_moves.items():
         former = [home for home in state.homes if home.slot == slot and home.node in state.holders]
-        if former and not move.to and slot not in state.recorded_homes:
+        if former and not move.to and slot not in state.data.recorded_homes:
             home = max(former, key=lambda each: (each.turn, -each.since))
-            claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
+            claims = {source: state.data.locations.find(source, index_of(slot)) for source in home.sources}
             if released := tuple(source for source, claim in claims.items() if claim and not claim.node):
                 yield replace(home, sources=released)
 
@@ -117,14 +119,14 @@ def report_retained(state: State, node: NodeId, retained: Iterable[HomeRecord], 
     """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
     for home in sorted(retained, key=lambda home: (home.since, home.turn)):
         slot, index = home.slot, index_of(home.slot)
-        for name in state.locations.names(home.sources):
-            known = state.locations.find(name, index)
+        for name in state.data.locations.names(home.sources):
+            known = state.data.locations.find(name, index)
             if known is None or known.rank < (home.since, home.turn):
                 draft.locate(Location(name, index, home.node or node, home.since, home.turn))
-        recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
+        recorded, moved = state.data.recorded_homes.get(slot), state.data.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
-        if home.is_adopted and slot not in state.adopted and (slot, False) not in state.adoptions:
+        if home.is_adopted and slot not in state.data.adopted and (slot, False) not in state.adoptions:
             draft.adopt(slot, has_volumes=True)
         named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
         if is_hostname(hostname) and (named is None or named.turn == ASSUMED):

@@ -21,17 +21,17 @@ _TURN: Final = 1 << 20
 
 def node_with(state: State, source: str) -> NodeId:
     """Return the node with the newest data of a volume or path, or an empty string if it has none."""
-    return next((claim.node for claim in state.locations.claims_to((source,), _INDEX)), "")
+    return next((claim.node for claim in state.data.locations.claims_to((source,), _INDEX)), "")
 
 
 def claim_for_run(state: State, draft: Draft, sources: Iterable[str], node: NodeId) -> None:
     assert state.effective is not None
-    for name in state.locations.names(sources):
-        since = since_after(state.locations.claims_to((name,), _INDEX), state.effective.clock, _TURN)
+    for name in state.data.locations.names(sources):
+        since = since_after(state.data.locations.claims_to((name,), _INDEX), state.effective.clock, _TURN)
         draft.locate(Location(name, _INDEX, node, since, _TURN))
 
 
 def run_data_on(state: State, node: NodeId) -> list[str]:
     """Return the volumes and paths whose newest data a run has written on ``node``."""
     claims = (claim for claim in state.located if claim.turn == _TURN and claim.node == node)
-    return sorted({claim.name for claim in claims if state.locations.find(claim.name, claim.index) == claim})
+    return sorted({claim.name for claim in claims if state.data.locations.find(claim.name, claim.index) == claim})

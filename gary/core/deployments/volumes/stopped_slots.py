@@ -10,7 +10,8 @@ from collections.abc import Container
 from dataclasses import replace
 
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import NodeId, Slot
 
 
@@ -19,7 +20,7 @@ def mark_if_stopped(state: State, stated: Promise, anonymous: Container[Slot], d
     slot = stated.slot
     if stated.state is not PromiseState.WITHDRAWN or slot not in anonymous:
         return stated
-    is_home_known_to_all = state.has_data(slot) and slot not in state.bound_by_adoption
+    is_home_known_to_all = state.data.has_data(slot) and slot not in state.data.bound_by_adoption
     if state.wants(slot) or state.service(slot) is None or is_home_known_to_all:
         return stated
     if (stated.node, slot) in state.releases:

@@ -25,7 +25,7 @@ class HomeRecord:
     started there. It tells older data from newer data, even if two sides of a partition deployed independently.
     ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
     ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
-    ``is_adopted``: the slot is in ``State.adopted``. Only ``retained_data`` sets that too.
+    ``is_adopted``: the slot is in ``State.data.adopted``. Only ``retained_data`` sets that too.
     ``image_key`` and ``pin``, also only there: a hash of the image's name, and the image that wrote the data, as JSON.
     """
 

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field, replace
 from posixpath import normpath
 
 from gary.core.deployments.backups.restores import unfinished
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_mounts import place_of
@@ -38,13 +39,13 @@ class WatchedData:
 
 
 def watched_data(state: State, node: NodeId) -> WatchedData:
-    data, newest = WatchedData(), state.locations.newest() if has_any_data(state) else ()
+    data, newest = WatchedData(), state.data.locations.newest() if has_any_data(state) else ()
     versions = (service for spec in state.specs.values() for service in spec.services if service.mounts)
     written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(state, service)}
-    for name in sorted({claim.name for claim in newest}.difference(state.locations.names(written.values()))):
+    for name in sorted({claim.name for claim in newest}.difference(state.data.locations.names(written.values()))):
         written |= dict.fromkeys(_data_named(state, name), name)
-    promised = [(promise.slot, state.promised(promise)) for promise in state.promises_of(node)]
-    for mount, name in zip(written, state.locations.names(written.values()), strict=True):
+    promised = [(promise.slot, state.versions.promised(promise)) for promise in state.promises_of(node)]
+    for mount, name in zip(written, state.data.locations.names(written.values()), strict=True):
         claims = [claim for claim in newest if claim.name == name]
         indexes = [claim.index for claim in claims if claim.node == node]
         (data.stored if indexes else data.elsewhere if claims else data.unclaimed).add(mount)
@@ -95,8 +96,8 @@ def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
     service, own = state.service(slot), state.promise(node, slot)
     if service is None or state.spec is None or not may_have_anonymous_data(service):
         return False
-    is_cache = caches.LABEL in service.service_labels and not state.has_data(slot)
-    if is_cache or (is_job(state.spec, service) and slot not in state.adopted):
+    is_cache = caches.LABEL in service.service_labels and not state.data.has_data(slot)
+    if is_cache or (is_job(state.spec, service) and slot not in state.data.adopted):
         return False
     is_here = own is not None and own.state is not PromiseState.WITHDRAWN
     return is_here or node in where(state, slot)
@@ -114,7 +115,7 @@ def newer_anonymous_data(state: State, own: Promise) -> list[Promise]:
         if not is_abandoned(state, other.node, slot)
         if other.generation.instance in state.instances
         if not own.has_anonymous_data or other.claim > own.claim
-        if not state.has_data(slot) or (own.has_anonymous_data and _ran_without_home(state, other))
+        if not state.data.has_data(slot) or (own.has_anonymous_data and _ran_without_home(state, other))
     ]
 
 

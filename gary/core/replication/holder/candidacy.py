@@ -178,7 +178,7 @@ class Candidacy:
             return False
         if spec is None:
             is_wanted = bool(group.record.successor) or mode_of(state, group.id) is not Partition.HOLD
-            is_active = is_wanted and not is_former_released(state, state.group_entries[group.id])
+            is_active = is_wanted and not is_former_released(state, state.data.group_entries[group.id])
         else:
             is_active = not is_released(state, spec)
         return is_active and group.voter.live is None and not group.record.is_ended
@@ -420,7 +420,7 @@ class Candidacy:
     def end_if_released(self) -> None:
         """End a former group whose home is lost and whose data an operator has released. No export will end it."""
         group, state = self._group, self._group.state
-        entry = state.group_entries.get(group.id)
+        entry = state.data.group_entries.get(group.id)
         if group.spec is not None or entry is None or entry.record.is_ended or group.voter.live is not None:
             return
         is_lost = group.record.home not in group.here.cluster.alive and not group.record.is_ended
@@ -451,7 +451,7 @@ class Candidacy:
     def _has_newer_home(self) -> bool:
         """Whether a live node has begun a term that the document does not show yet. Its entry may undo the release."""
         group, record = self._group, self._group.record
-        is_newer = record.term > group.state.group_entries[group.id].record.term
+        is_newer = record.term > group.state.data.group_entries[group.id].record.term
         return is_newer and record.home != group.here.node and record.home in group.here.cluster.alive
 
     def _older_copy(self) -> Position | None:

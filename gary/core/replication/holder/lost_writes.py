@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 def missed_s(group: Participant, base: Position) -> float:
     """Return for how long the snapshot at ``base`` may have been missing writes."""
     taken_s = {each.position: each.taken_s for each in group.store.snapshots}
-    replaced_s = replaced_at_s(group.record, group.state.group_entries.get(group.id), taken_s, base)
+    replaced_s = replaced_at_s(group.record, group.state.data.group_entries.get(group.id), taken_s, base)
     return max(group.store.age_s(base), group.here.clock.wall_s() - replaced_s)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import run_id
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.node_interface import UncopiedResult
 from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.io.snapshot_requests import TakeSnapshot
@@ -122,7 +122,7 @@ class JobResults:
         group = self._group
         promises = (p for p in group.state.promises_of(group.record.home) if p.slot in group.slots and p.slot != job)
         starting = (p for p in promises if p.state is PromiseState.STARTING)
-        is_published = group.state.group_entries[group.id].record.term == group.record.term
+        is_published = group.state.data.group_entries[group.id].record.term == group.record.term
         return is_published and all(p.reason_code is ReasonCode.WAITING_FOR_SLOT for p in starting)
 
     def _ask(self, request: _Request) -> None:

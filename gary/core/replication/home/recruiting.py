@@ -189,7 +189,7 @@ class Recruiting:
             room = cluster.advertised(node)
             if room and all(is_suitable(s, room, is_running_there=False) for s in services):
                 found[node] = self._grade(node)
-        holding = {node for entry in state.group_entries.values() for node in entry.record.holders}
+        holding = {node for entry in state.data.group_entries.values() for node in entry.record.holders}
         return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
 
     def _grade(self, node: NodeId) -> Grade:

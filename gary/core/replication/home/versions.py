@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import replace
 
 from gary.core.deployments.containers.restart_backoff import STEADY_S
-from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.volumes.data_mounts import share_data
 from gary.core.io.snapshot_requests import TakeSnapshot
@@ -117,7 +117,7 @@ class Versions:
     def _is_proven(self, promise: Promise) -> bool:
         """Whether the promised version works with the data. One that returns may fail only when it has read them."""
         group, slot = self._group, promise.slot
-        if promise.state is not PromiseState.HEALTHY or not group.state.is_current(promise):
+        if promise.state is not PromiseState.HEALTHY or not group.state.versions.is_current(promise):
             return False
         if all(ended.get(slot) != self._version(promise) for ended in before_updates(group).values()):
             return True
@@ -133,4 +133,4 @@ class Versions:
         return not is_running and self._group.engine_away_since() is None and deployment.sync.is_synced_with_all
 
     def _version(self, promise: Promise) -> str:
-        return self._group.state.fingerprints.get((promise.generation, service_of(promise.slot)), "")
+        return self._group.state.versions.fingerprints.get((promise.generation, service_of(promise.slot)), "")

@@ -74,7 +74,9 @@ class MoveManager:
                 or (deployment.state.spec is not None and deployment.state.spec.backup is not None)
                 for promise in deployment.state.promises_of(self._node.node)
             )
-            self._held |= {(id, ALL_SLOTS) for id, each in self._node.deployments.items() if each.state.group_entries}
+            self._held |= {
+                (id, ALL_SLOTS) for id, each in self._node.deployments.items() if each.state.data.group_entries
+            }
             self._clean_up()
 
     def holds_volumes(self, deployment: DeploymentId) -> bool:
@@ -147,9 +149,11 @@ class MoveManager:
         if slot == ALL_SLOTS:
             own, stored = state.promises_of(self._node.node), data_on(state, self._node.node)
             is_unplaced = any(state.wants(each) and not state.active_promises.get(each) for each in stored)
-            return is_unplaced or any(not state.is_current(p) or self._awaits_container(id, p.slot) for p in own)
+            return is_unplaced or any(
+                not state.versions.is_current(p) or self._awaits_container(id, p.slot) for p in own
+            )
         promises = (promise for promise in state.promises_of(self._node.node) if promise.slot == slot)
-        due = [promise for promise in promises if state.terminal_status_of(promise) is None]
+        due = [promise for promise in promises if state.exits.status_of(promise) is None]
         # A prune removes a container that is only created. A scheduled job has no other between its runs.
         is_job = any(is_scheduled(state, promise) for promise in due)
         has_container = any(is_job or c.state is ContainerState.RUNNING for c in local_slots.containers().get(slot, ()))

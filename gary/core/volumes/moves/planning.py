@@ -128,7 +128,9 @@ def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
     if any(m.source == move.source and not set(m.slots).isdisjoint(move.slots) for m in state.data_moves.open):
         return "another move of it has not ended yet"
     for promise in state.promises_of(move.source):
-        if promise.slot in move.slots and not (state.is_current(promise) and state.is_understood(promise.slot)):
+        if promise.slot in move.slots and not (
+            state.versions.is_current(promise) and state.versions.is_understood(promise.slot)
+        ):
             return f"{promise.slot} is not up to date; wait until the update has finished, or deploy again"
     return data_without_writer(state, move.slots) or obstacle(state, deployment.view(), move)
 

@@ -105,7 +105,7 @@ class Sender:
         state = deployment.state
         for promise in state.promises_of(here.node) if move.stage is MoveStage.STOPPED else ():
             # In the same change, so that no member knows of the stop and still takes the slots for healthy.
-            if promise.slot in move.slots and state.terminal_status_of(promise) is None:
+            if promise.slot in move.slots and state.exits.status_of(promise) is None:
                 draft.promise(as_paused(promise, here.boot_epoch, STOPPED_FOR_MOVE))
         deployment.write(draft, here.clock.now, after)
         here.events.tell("move", self._describe(deployment, move), deployment=deployment.name, slot=move.slots[0])

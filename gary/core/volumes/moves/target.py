@@ -11,7 +11,7 @@ from gary.core.deployments.containers.final_exits import inherit_completion
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.scheduling.suitability import refusal_to_receive
 from gary.core.deployments.volumes.data_moves import (
@@ -110,7 +110,7 @@ class Receiver:
             return "one of the two nodes was expelled"
         if reason := obstacle(state, deployment.view(), move):
             return reason
-        if not all(map(state.is_understood, move.slots)):
+        if not all(map(state.versions.is_understood, move.slots)):
             return "the two nodes disagree about the services' mounts; upgrade Gary on the older one"
         away_since = self._engine_away_since(move)
         if away_since is not None and here.clock.now - away_since < ENGINE_FAILOVER_S:
@@ -246,7 +246,7 @@ class Receiver:
         here, deployment = self._node, self.deployment
         state, view, draft = deployment.state, deployment.view(), deployment.document.draft()
         for slot in move.slots:
-            if (moved := moved_sources(state, move, slot)) or state.has_data(slot):
+            if (moved := moved_sources(state, move, slot)) or state.data.has_data(slot):
                 take_home(here, state, draft, slot, moved)
             if (before := state.promise(move.source, slot)) is not None and state.wants(slot):
                 deployment.local_slots.admission.claim(draft, state, view, slot, once_healthy=before.once_healthy)

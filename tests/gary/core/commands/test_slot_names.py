@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary.core.commands.slot_names import find_slot
-from gary.core.deployments.documents.state import Promise
+from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Mode

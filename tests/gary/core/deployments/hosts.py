@@ -7,7 +7,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import (
     Claims,
     claims,
@@ -28,7 +29,7 @@ NET = DEFAULT_NETWORK
 
 def address_of(state: State, node: NodeId, slot: Slot, network: str = NET) -> str:
     """Return the slot's address on ``node``, or an empty string if it has none."""
-    return state.allocation.addresses(network).get((node, slot), "")
+    return state.network.allocation.addresses(network).get((node, slot), "")
 
 
 @dataclass
@@ -75,7 +76,7 @@ class Host:
 
     def networks(self, alive: Iterable[NodeId] = NODES) -> dict[str, PrivateNetwork]:
         """Return the private networks that this host must set up, by name."""
-        ids = {network_id(ID, network): network for network in self.state.networks}
+        ids = {network_id(ID, network): network for network in self.state.network.own}
         cluster_view = view(self.node, alive)
         dns_clients = list(clients(ID, self.state, cluster_view, {}))
         return {ids[found.id]: found for found in private_networks(self.state, cluster_view, ID, dns_clients)}
@@ -111,16 +112,16 @@ def settle(hosts: Sequence[Host]) -> None:
 
 def assert_sound(hosts: Sequence[Host]) -> None:
     """Assert that all hosts agree on the allocation, and that no two containers in a network share an address."""
-    ranges = hosts[0].state.allocation.ranges
+    ranges = hosts[0].state.network.allocation.ranges
     assert not [pair for pair in itertools.combinations(ranges.values(), 2) if pair[0].overlaps(pair[1])]
-    assert [host.state.allocation.ranges for host in hosts] == [ranges] * len(hosts)
-    for network in hosts[0].state.networks:
+    assert [host.state.network.allocation.ranges for host in hosts] == [ranges] * len(hosts)
+    for network in hosts[0].state.network.own:
         _assert_sound_in(hosts, network)
 
 
 def _assert_sound_in(hosts: Sequence[Host], network: str) -> None:
-    range, parts = hosts[0].state.allocation.ranges[network], hosts[0].state.allocation.subnets(network)
-    assert [host.state.allocation.subnets(network) for host in hosts] == [parts] * len(hosts)
+    range, parts = hosts[0].state.network.allocation.ranges[network], hosts[0].state.network.allocation.subnets(network)
+    assert [host.state.network.allocation.subnets(network) for host in hosts] == [parts] * len(hosts)
     addresses = [address for host in hosts for address in host.addresses(network).values()]
     assert all(addresses)
     assert len(set(addresses)) == len(addresses)

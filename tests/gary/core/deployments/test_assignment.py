@@ -10,7 +10,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import UNASSIGNED_MAX, DocumentMember, MemberRole, Promise, PromiseState
+from gary.core.deployments.documents.members import DocumentMember, MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import UNASSIGNED_MAX
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
     assignment_of,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.host_networks import attachments
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.network.base import Ingress, VirtualAddress
@@ -34,7 +34,7 @@ def test_a_service_name_leads_only_to_healthy_replicas() -> None:
         "db.3": (three,),
         "db.4": (),
     }
-    assert found.subnets == hosts[0].state.allocation.subnets(NET)[A]
+    assert found.subnets == hosts[0].state.network.allocation.subnets(NET)[A]
     assert IPv4Address(one) == IPv4Network(found.subnets[0])[2]
     hosts[0].promise("db/1", PromiseState.FAILING)
     found = hosts[0].network([A, B])
@@ -213,7 +213,7 @@ def test_a_host_with_a_conflicting_address_range_does_not_join_a_network_just_fo
     one, other = application([A, B], service("web", ingress=(Port(80, host=8080),)))
     one.keep("web/1")
     one.claim()
-    other.occupied = tuple(one.state.allocation.ranges.values())
+    other.occupied = tuple(one.state.network.allocation.ranges.values())
     settle([one, other])
     assert other.networks() == {}
-    assert tuple(one.state.allocation.ranges.values()) == other.occupied
+    assert tuple(one.state.network.allocation.ranges.values()) == other.occupied

@@ -11,7 +11,7 @@ from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_N
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.documents.membership_proofs import digest, proofs
-from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.failover_delay import Timeouts
 from gary.core.deployments.scheduling.inviter import NEWS_TIMEOUT_S, RESEND_INTERVAL_S
 from gary.core.deployments.volumes.volume_locations import HomeRecord
@@ -563,7 +563,7 @@ def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_start
         late.flush()
     late.deployment.evaluate(late.now)
     assert [promise.slot for promise in late.document.state.promises_of(C)] == [slot]
-    assert not late.document.state.data_at(C)
+    assert not late.document.state.data.data_at(C)
     talk(members)
     assert late.document.state.promises_of(C) == ()
     assert started(late) == []

@@ -11,19 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import MAPS, Fact, decode_number, encode_carried
 from gary.core.deployments.documents.document_write_rules import author_of, permit
 from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.members import DocumentMember, Grant, MemberRole
 from gary.core.deployments.documents.membership_proofs import proofs_of_instances
-from gary.core.deployments.documents.state import (
-    DocumentMember,
-    Grant,
-    MemberRole,
-    Promise,
-    PromiseState,
-    State,
-    TerminalStatus,
-)
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.model.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, encode, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, Copy, merge_all, promise, service, spec, state
@@ -431,9 +426,9 @@ def test_removal_wins_over_any_later_generation_of_the_instance() -> None:
 def test_a_promise_of_an_earlier_generation_is_current_when_its_container_is_the_same() -> None:
     same, changed = spec(service(replicas=5)), spec(service(image="shop/web:2"))
     old = promise(A)
-    assert state(old, specs={G1: spec(), G2: same}).is_current(old)
-    assert not state(old, specs={G1: spec(), G2: changed}).is_current(old)
-    assert not state(old, specs={}).is_current(old)
+    assert state(old, specs={G1: spec(), G2: same}).versions.is_current(old)
+    assert not state(old, specs={G1: spec(), G2: changed}).versions.is_current(old)
+    assert not state(old, specs={}).versions.is_current(old)
 
 
 def test_failure_records_count_until_the_next_deploy() -> None:

@@ -12,7 +12,8 @@ import pytest
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
 from gary.core.deployments.documents.document_sync import ASK_AGAIN_S
-from gary.core.deployments.documents.state import MemberRole, PromiseState
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.messaging.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
 from gary.model.identity import NodeId
 from gary.storage.base import AppendChanges, PutSnapshot

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_compaction import (
     EPOCHS_AHEAD_MAX,
     GONE_MAX,
@@ -24,7 +25,8 @@ from gary.core.deployments.documents.document_compaction import (
 from gary.core.deployments.documents.document_entries import MAPS, Fact, encode_carried
 from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.state import MemberRole, Promise, PromiseState, TerminalStatus
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.scheduling.assignment import assignments
 from gary.model.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint

@@ -8,7 +8,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import DocumentMember, MemberRole, PromiseState, State
+from gary.core.deployments.documents.members import DocumentMember, MemberRole
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
 from gary.core.deployments.volumes.home_nodes import (
     GUESSED_TURN,

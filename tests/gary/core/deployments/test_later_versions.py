@@ -16,7 +16,8 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.document_entries import MAPS, Place, register
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
-from gary.core.deployments.documents.state import MemberRole, PromiseState
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
 from gary.core.messaging.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
 from gary.model import formats

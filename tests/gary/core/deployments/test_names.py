@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.containers.container_names import container_name
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import GUESTS
-from gary.core.deployments.documents.state import PromiseState, TerminalStatus
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.per_client_dns import OWN_NAME_ADDRESSES_MAX
 from gary.model.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY

@@ -13,7 +13,9 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import FactReader
-from gary.core.deployments.documents.state import MemberRole, PromiseState, State
+from gary.core.deployments.documents.members import MemberRole
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
     ATTEMPTS_MAX,
@@ -78,7 +80,7 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
                 services = (service(replicas=9, networks=networks), service(f"later-{other}"))
                 write(host.copy, lambda draft, g=generation, s=services: draft.deploy(g, spec(*s)))  # type: ignore[misc]
             case "occupy":
-                host.occupied = tuple(host.state.allocation.ranges.values())[:other]
+                host.occupied = tuple(host.state.network.allocation.ranges.values())[:other]
             case "leave" if index:
                 for slot in sorted(host.slots):
                     host.drop(slot)
@@ -90,8 +92,8 @@ def test_every_container_ends_up_with_a_unique_address_after_any_history(
     staying = [host for host in hosts if host not in gone]
     settle(staying)
     assert_sound(staying)
-    for network in staying[0].state.networks:
-        assert set(staying[0].state.allocation.subnets(network)) <= {host.node for host in staying}
+    for network in staying[0].state.network.own:
+        assert set(staying[0].state.network.allocation.subnets(network)) <= {host.node for host in staying}
 
 
 @pytest.mark.long
@@ -142,18 +144,18 @@ def test_the_older_of_two_ranges_wins_and_its_addresses_stay_the_same() -> None:
     other.keep("web/2")
     other.claim([B])
     other.occupied = ()
-    assert one.state.allocation.ranges.get(NET) != other.state.allocation.ranges.get(NET)
-    before = one.state.allocation.ranges.get(NET), one.addresses()
+    assert one.state.network.allocation.ranges.get(NET) != other.state.network.allocation.ranges.get(NET)
+    before = one.state.network.allocation.ranges.get(NET), one.addresses()
     settle([one, other])
     assert_sound([one, other])
-    assert (one.state.allocation.ranges.get(NET), one.addresses()) == before
+    assert (one.state.network.allocation.ranges.get(NET), one.addresses()) == before
 
 
 def test_a_host_with_a_conflicting_range_claims_another_one_once_it_runs_a_slot() -> None:
     one, other = application([A, B])
     one.claim()
     meet(one.copy, other.copy)
-    former = one.state.allocation.ranges.get(NET)
+    former = one.state.network.allocation.ranges.get(NET)
     assert former is not None
     other.occupied = (IPv4Network((int(former[0]) & ~0xFFFF, 16)),)
     assert is_occupied(former, other.occupied)
@@ -161,7 +163,7 @@ def test_a_host_with_a_conflicting_range_claims_another_one_once_it_runs_a_slot(
     other.keep("web/1")
     settle([one, other])
     assert_sound([one, other])
-    network = one.state.allocation.ranges.get(NET)
+    network = one.state.network.allocation.ranges.get(NET)
     assert network is not None
     assert not is_occupied(network, other.occupied)
 
@@ -191,12 +193,12 @@ def test_of_two_networks_that_claim_one_range_the_earlier_claim_wins() -> None:
         claim = RangeClaim(host.node, network, 0, since, IPv4Network("10.130.16.0/20"))
         write(host.copy, lambda draft, claim=claim: draft.claim_range(claim))  # type: ignore[misc]
     meet(one.copy, other.copy)
-    assert set(one.state.allocation.ranges) == {"front"}
+    assert set(one.state.network.allocation.ranges) == {"front"}
     one.keep("db/1")
     other.keep("web/1")
     settle([one, other])
     assert_sound([one, other])
-    assert one.state.allocation.ranges["front"] == IPv4Network("10.130.16.0/20")
+    assert one.state.network.allocation.ranges["front"] == IPv4Network("10.130.16.0/20")
 
 
 def test_a_member_that_loses_a_subnet_claims_another_one_for_its_containers() -> None:
@@ -222,7 +224,7 @@ def test_a_returning_slot_does_not_take_an_address_that_was_reassigned() -> None
     host.keep("web/20")
     host.claim()
     before = host.addresses()
-    assert len(host.state.allocation.subnets(NET)[A]) == 1
+    assert len(host.state.network.allocation.subnets(NET)[A]) == 1
     host.keep("web/1")
     host.claim()
     assert_sound([host])
@@ -250,13 +252,16 @@ def test_addresses_survive_epochs_even_on_a_host_that_is_down() -> None:
     for index, host in enumerate(hosts, 1):
         host.keep(f"web/{index}")
     settle(hosts)
-    before = [host.addresses() for host in hosts], [host.state.allocation.subnets(NET) for host in hosts]
+    before = [host.addresses() for host in hosts], [host.state.network.allocation.subnets(NET) for host in hosts]
     for number in range(4):
         begin(hosts[number % 2].copy)
         meet(hosts[0].copy, hosts[1].copy)
         assert address_of(hosts[0].state, C, "web/3") == before[0][2]["web/3"]
     settle(hosts)
-    assert ([host.addresses() for host in hosts], [host.state.allocation.subnets(NET) for host in hosts]) == before
+    assert (
+        [host.addresses() for host in hosts],
+        [host.state.network.allocation.subnets(NET) for host in hosts],
+    ) == before
 
 
 @pytest.mark.parametrize("role", [MemberRole.LEFT, MemberRole.FORGOTTEN])
@@ -264,14 +269,14 @@ def test_the_subnets_of_a_member_that_left_or_was_forgotten_are_freed(role: Memb
     one, other = application([A, B])
     other.keep("web/1")
     settle([one, other])
-    assert set(one.state.allocation.subnets(NET)) == {B}
+    assert set(one.state.network.allocation.subnets(NET)) == {B}
     if role is MemberRole.LEFT:
         write(other.copy, lambda draft: draft.leave())
         meet(one.copy, other.copy)
     else:
         write(one.copy, lambda draft: draft.forget(B))
     assert one.state.members[B].role is role
-    assert one.state.allocation.subnets(NET) == {}
+    assert one.state.network.allocation.subnets(NET) == {}
     for _ in range(2):
         begin(one.copy)
     assert (one.state.subnets, one.state.addresses) == ((), ())
@@ -285,7 +290,7 @@ def test_a_member_that_rejoins_does_not_get_its_old_subnets_back() -> None:
     meet(one.copy, other.copy)
     write(one.copy, lambda draft: draft.invite(B))
     assert B in one.state.holders
-    assert one.state.allocation.subnets(NET) == {}
+    assert one.state.network.allocation.subnets(NET) == {}
 
 
 def test_subnets_of_forgotten_members_are_reused_when_none_are_free() -> None:
@@ -350,7 +355,9 @@ def test_services_never_share_an_address_and_a_conflict_does_not_move_other_serv
 ) -> None:
     all_claims = {(claim.node, claim.service): claim for claim in (*more, *one)}.values()
     fresh = [claim for claim in all_claims if claim not in one]
-    before, after = (State(virtuals=tuple(given)).allocation.virtual_offsets(NET) for given in (one, all_claims))
+    before, after = (
+        State(virtuals=tuple(given)).network.allocation.virtual_offsets(NET) for given in (one, all_claims)
+    )
     assert len(set(after.values())) == len(after)
     for name, offset in before.items():
         if not [claim for claim in fresh if claim.service == name or claim.offset == offset]:
@@ -374,7 +381,7 @@ def test_new_services_reuse_the_virtual_addresses_of_removed_ones_and_move_no_ot
         host.copy.document.commit(draft)
         host.claim([A])
         begin(host.copy, frozenset())
-        after = {name: host.state.allocation.virtual_offsets(NET)[name] for name in names}
+        after = {name: host.state.network.allocation.virtual_offsets(NET)[name] for name in names}
         assert all(after[name] == before[name] for name in names & before.keys())
         assert len(host.state.virtuals) <= 15
         before = after
@@ -407,7 +414,7 @@ def test_members_claim_addresses_once_they_have_networks_and_then_stop_writing()
         talk(members)
     doc_state = members[A].document.state
     assert len({address_of(doc_state, node, member.keeps.slot) for node, member in members.items()} - {""}) == 3
-    assert set(doc_state.allocation.virtual_offsets(NET)) == {"web"}
+    assert set(doc_state.network.allocation.virtual_offsets(NET)) == {"web"}
     changes = members[A].document.replica.change_count
     for _ in range(4):
         later(members, 60.0)
@@ -429,7 +436,7 @@ def test_a_host_with_a_conflicting_address_range_declines_a_slot() -> None:
     members = with_a_vacant_slot()
     members[A].deployment.evaluate(members[A].now)
     talk(members)
-    network = members[B].document.state.allocation.ranges.get(NET)
+    network = members[B].document.state.network.allocation.ranges.get(NET)
     assert network is not None
     members[B].occupied = (network,)
     members[B].hear(A, Invitation(1, ID, ("web/3",), b""))

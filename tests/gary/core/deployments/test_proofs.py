@@ -5,8 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.deployments.documents.members import Grant
 from gary.core.deployments.documents.membership_proofs import digest, is_proven, proof_of_instance, proofs
-from gary.core.deployments.documents.state import Grant, State
+from gary.core.deployments.documents.state import State
 from gary.model.identity import Generation
 from tests.gary.facts import G1, INSTANCE, A, B, C, spec, state
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.rebalancing import Relocation, relocations
 from gary.core.host.resources import AvailableResources

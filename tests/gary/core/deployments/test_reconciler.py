@@ -20,7 +20,7 @@ from gary.core.deployments.containers.restart_backoff import (
     observe,
     settles_at_s,
 )
-from gary.core.deployments.documents.state import Promise, PromiseState
+from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.model.frozen_text import UNHEALTHY
 from gary.runtime.base import Container, ContainerState, Health, Labels
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service

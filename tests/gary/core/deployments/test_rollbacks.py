@@ -11,9 +11,10 @@ from hypothesis import strategies as st
 
 from gary.core.commands.replies.update_json import updates, warnings
 from gary.core.deployments.documents.document_compaction import facts_to_copy
-from gary.core.deployments.documents.state import State, UpdateStage, UpdateStatus
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import ROLLBACKS_KEPT
 from gary.core.deployments.updates.rollbacks import rollback_plan
+from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.model.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, state, view
@@ -53,7 +54,11 @@ def side(node: NodeId, names: list[str]) -> State:
 def test_rollbacks_from_both_partitions_apply_after_they_merge(here: list[str], there: list[str]) -> None:
     one, other = side(A, here), side(B, there)
     met = decided(state(specs={**one.specs, **other.specs}, rollbacks=one.rollbacks + other.rollbacks), C)
-    assert {name for name in NAMES if met.services[name].image == "old"} == {*here, *there} == met.rolled_back.keys()
+    assert (
+        {name for name in NAMES if met.services[name].image == "old"}
+        == {*here, *there}
+        == met.updates.rolled_back.keys()
+    )
     assert {kept.replicas for kept in met.services.values()} == {2}
     assert rollback_plan(met, view(A)) is None
 
@@ -62,7 +67,7 @@ def test_rollbacks_from_both_partitions_apply_after_they_merge(here: list[str], 
 def test_a_later_deploy_wins_over_a_concurrent_rollback_even_with_a_slow_clock(names: list[str]) -> None:
     later, back = Generation(INSTANCE, next_clock(0.0, side(A, []).clock), A), side(B, names)
     met = decided(replace(back, specs={**back.specs, later: NEW}), B)
-    assert (met.effective, met.rolled_back) == (later, {})
+    assert (met.effective, met.updates.rolled_back) == (later, {})
 
 
 def test_other_members_roll_back_only_if_the_node_that_saw_the_failure_is_down() -> None:

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.updates.replica_order import is_done, obstacle, waits_for
 from gary.model.identity import NodeId, Slot
 from gary.spec import Constraint, Port, Resources, RuntimeName, Service
@@ -76,7 +77,7 @@ def test_an_unchanged_service_is_not_updated_and_blocks_no_slot() -> None:
     specs = {G1: spec(*both), G2: spec(both[0], service("web", replicas=2, image=NEW))}
     kept = [promise(NODES[0], slot) for slot in ("db/1", "db/2", "web/1", "web/2")]
     doc_state = state(*kept, specs=specs)
-    assert doc_state.is_current(kept[1])
+    assert doc_state.versions.is_current(kept[1])
     assert [waits_for(doc_state, view(), mine) for mine in kept] == [(), (), (), ("web/1",)]
 
 
@@ -137,7 +138,7 @@ class Update:
     def act(self, node: NodeId) -> None:
         doc_state = self.seen_by(node)
         for mine in self.truth.promises_of(node):
-            if not self.truth.is_current(mine) and not waits_for(doc_state, view(node), mine):
+            if not self.truth.versions.is_current(mine) and not waits_for(doc_state, view(node), mine):
                 if mine.state is PromiseState.HEALTHY:
                     self.moving.add(mine.slot)
                 self.moved.append(mine.slot)
@@ -183,7 +184,7 @@ def test_parallelism_holds_with_stale_state_and_every_slot_is_updated(
         for starting in [p for p in update.truth.promises if p.state is STARTING]:
             update.moving.discard(starting.slot)
             update.write_promise(replace(starting, state=PromiseState.HEALTHY, once_healthy=True))
-    assert all(update.truth.is_current(p) for p in update.truth.promises)
+    assert all(update.truth.versions.is_current(p) for p in update.truth.promises)
     assert sorted(update.moved) == sorted(set(slots(replicas)) - unplaced)
 
 

@@ -36,14 +36,16 @@ def test_a_node_that_takes_data_over_wins_whatever_its_clock_shows(known, clock:
 @given(CLAIMS, st.data())
 def test_the_order_of_the_claims_does_not_matter(claims, data) -> None:
     shuffled = data.draw(st.permutations(claims))
-    assert State(located=tuple(claims)).locations.newest() == State(located=tuple(shuffled)).locations.newest()
+    assert (
+        State(located=tuple(claims)).data.locations.newest() == State(located=tuple(shuffled)).data.locations.newest()
+    )
 
 
 def test_a_path_has_the_data_of_former_paths_inside_and_around_it() -> None:
     homes = home(A, "old/1", "/srv/a"), home(B, "older/1", "/srv/b")
-    assert mounting(*homes, db="/srv/a/sub").locations.nodes_of("db/1") == {A}
-    assert mounting(*homes, db="/srv").locations.nodes_of("db/1") == {A, B}
-    assert mounting(*homes, home(C, "new/1", "/srv", since=2), db="/srv").locations.nodes_of("db/1") == {C}
+    assert mounting(*homes, db="/srv/a/sub").data.locations.nodes_of("db/1") == {A}
+    assert mounting(*homes, db="/srv").data.locations.nodes_of("db/1") == {A, B}
+    assert mounting(*homes, home(C, "new/1", "/srv", since=2), db="/srv").data.locations.nodes_of("db/1") == {C}
 
 
 def test_a_first_start_elsewhere_takes_no_data_from_a_slot_but_a_move_does() -> None:
@@ -67,4 +69,4 @@ def test_a_slot_without_data_needs_one_host_of_a_group_that_concurrent_deploys_h
     mounts = (Mount(MountType.BIND, "/srv", "/data"),)
     writer = service("web", mounts=mounts, replicas=3, share_data=True, partition=Partition.HOLD)
     known = state(specs={G1: spec(writer)}, homes=(home(A, "web/2", "/srv"), home(B, "web/3", "/srv")))
-    assert known.locations.nodes_of("web/1") == {A}
+    assert known.data.locations.nodes_of("web/1") == {A}

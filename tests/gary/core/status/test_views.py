@@ -12,7 +12,8 @@ from gary.core.commands.replies import status_json
 from gary.core.commands.replies.convergence import is_converged
 from gary.core.commands.status import promises_json, report_json, summary_json
 from gary.core.deployments.containers.restart_backoff import RestartState
-from gary.core.deployments.documents.state import DocumentMember, MemberRole, PromiseState
+from gary.core.deployments.documents.members import DocumentMember, MemberRole
+from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.status.problems import problems
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId

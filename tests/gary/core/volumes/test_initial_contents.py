@@ -10,7 +10,8 @@ from gary.core.commands.deploy.warnings import failover_warnings
 from gary.core.commands.volumes.mounts.carry_over import former_sources, with_host_paths
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
-from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.documents.promises import Promise, PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.initial_contents import with_versions
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.host.resources import AvailableResources

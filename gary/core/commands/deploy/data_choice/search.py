@@ -114,7 +114,7 @@ def _units(
         for service, mount in (*written, *read):
             # ``initial_contents`` compares a single file with the user's own.
             is_upload = mount.imprint.startswith(FILE) and mount.beside in paths.former and not slots
-            is_known = bool(state.locations.claims_to((source_of(mount),), "1"))
+            is_known = bool(state.data.locations.claims_to((source_of(mount),), "1"))
             if (host_path_of(mount) or mount.is_external or is_plain_volume(mount)) and not is_upload and not is_known:
                 name, former = place_of(spec.name, mount)[1], paths.former.get(mount.beside, set())
                 places = (name, *sorted(former - {name}))

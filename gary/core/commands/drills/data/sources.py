@@ -155,7 +155,7 @@ class DrillSource:
     def _name_uncopied(self) -> None:
         state = self._original.state
         for slot in (slot for slot in slots_with_data(self._original) if slot not in self._snapshots):
-            if state.has_data(slot):
+            if state.data.has_data(slot):
                 why = f"has no copy on {self._node.settings.name}" if group_with(state, slot) else "is not replicated"
                 self.left_out.append(f"the data of {slot} {why}; {backup_advice(state)}")
             else:

@@ -7,7 +7,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import service_of
@@ -187,7 +188,9 @@ def _has_only_failed(state: State, service: str) -> bool:
     Its mounts can then be changed safely, and a missing host path may be the cause of the failure.
     """
     promises = [
-        promise for promise in state.promises if service_of(promise.slot) == service and state.is_current(promise)
+        promise
+        for promise in state.promises
+        if service_of(promise.slot) == service and state.versions.is_current(promise)
     ]
     has_failed = any(promise.state is PromiseState.FAILING or state.failed_at(promise.slot) for promise in promises)
     return has_failed and not any(promise.once_healthy for promise in promises)

@@ -161,7 +161,7 @@ class _Planner:
         state, wanted = self._state, {path for service in group for path in _written_paths(service)}
         stored = [(s.name, path) for s in state.services.values() if s.replicate for path in _written_paths(s)]
         for (one, outer), (other, inner) in permutations((each for each in stored if each[1] in wanted), 2):
-            if is_within(inner, outer) and outer not in chosen and other not in state.sharing.get(one, {one}):
+            if is_within(inner, outer) and outer not in chosen and other not in state.data.sharing.get(one, {one}):
                 yield (
                     f"{one} and {other} have separate copies of {inner}; make them equal with 'gary cp', and then list "
                     f"{outer} in x-gary.include_data of {one}"

@@ -70,7 +70,7 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
     known = {name for service in state.services.values() for name in _volumes(spec.name, service)}
     having: dict[str, list[NodeId]] = {}
     for node, volume in search.volumes():
-        if not volume.is_empty and volume.name not in known and not state.locations.claims_to((volume.name,), "1"):
+        if not volume.is_empty and volume.name not in known and not state.data.locations.claims_to((volume.name,), "1"):
             having.setdefault(volume.name, []).append(node)
     for name in sorted((only_read_volumes(spec) - only_read_volumes(state.spec)) & having.keys()):
         if len(having[name]) == 1:  # Otherwise each host may have its own on purpose.
@@ -89,7 +89,7 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
                 spec.name, services[0], {name: having[name] for name in names}, eligible, hosts, plan
             )
         for group, node in zip(free, eligible, strict=False):
-            plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
+            plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
         used = _planned_nodes(coming, groups, plan)
         for name in names:
             _report_volume(spec.name, name, having[name], used, services[0], hosts, plan)
@@ -119,7 +119,7 @@ def place_at_existing_directories(
             hint = f"{error.hint}; if it only reads there, add ':ro'; if all hosts share the files, list the path in "
             raise CommandError(error.code, error.message, hint + "x-gary.same_everywhere")
         for group, node in zip(free, nodes, strict=False):
-            plan.homes |= {slot: node for slot in group if coming.has_data(slot)}
+            plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
         # A container does not start where its path is missing, but it does on an empty directory.
         used = _planned_nodes(coming, groups, plan) or {node for node in hosts.rooms if can_run(services, node, hosts)}
         for path in (path for path, others in having.items() if others and used.isdisjoint(others)):
@@ -170,7 +170,7 @@ def _volumes(application: str, service: Service) -> set[str]:
 def replicas_by_services(state: State) -> Iterable[list[tuple[Slot, ...]]]:
     """Return, for each set of stateful services that run together, the groups of slots that share a host."""
     found: dict[frozenset[str], list[tuple[Slot, ...]]] = {}
-    for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
+    for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.data.has_data(slot)):
         group = (first, *slots_on_same_host(state, first))
         found.setdefault(frozenset(map(service_of, group)), []).append(group)
     return found.values()

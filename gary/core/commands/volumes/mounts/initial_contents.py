@@ -295,7 +295,7 @@ def _choose_home_nodes(
     then waits rather than starting without the data.
     """
     homes, rooms = dict(chosen), dict(hosts.rooms)
-    for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
+    for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.data.has_data(slot)):
         group = (first, *slots_on_same_host(state, first))
         services = [state.services[service_of(slot)] for slot in group]
         mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
@@ -319,7 +319,7 @@ def _choose_home_nodes(
         if able:
             home = max(able, key=lambda node: (claims[node], node != hosts.client_node))
             rooms[home] = left[home] or rooms[home]
-            homes |= {slot: home for slot in group if state.has_data(slot)}
+            homes |= {slot: home for slot in group if state.data.has_data(slot)}
     return homes
 
 
@@ -343,7 +343,7 @@ def _check_one_choice(
     assert state.spec is not None
     if mount.payload is None and mount.imprint.startswith(TREE):
         return  # The client only asks what it must pack. Hosts compare nothing until they know the archive's size.
-    names = {service_of(slot) for slot in state.current_replicas if state.has_data(slot)}
+    names = {service_of(slot) for slot in state.current_replicas if state.data.has_data(slot)}
     services = [state.services[name] for name in sorted(names) if _writes(state.services[name], mount.beside)]
     imprints = found.imprints.get(mount.beside, {})
     having = {node for node, imprint in imprints.items() if imprint not in ("", EMPTY) and not imprint.startswith(FILE)}

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.io.https_requests import ServedCertificate
@@ -65,7 +66,7 @@ def without_proxy(state: State, service: str, domain: str, node: NodeId) -> Data
 
 def without_port(state: State, promise: Promise, container: Container, domain: str) -> DataFinding | None:
     """Return the finding for a domain whose container the proxy ignores, because it knows no port there."""
-    service = state.promised(promise)
+    service = state.versions.promised(promise)
     if service is None or container.exposed or service.ingress or names_its_port(service):
         return None
     if domain not in declared_domains(service):

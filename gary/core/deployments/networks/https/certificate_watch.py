@@ -121,7 +121,7 @@ class CertificateWatch:
 
     def _look_if_due(self, state: State, domains: Mapping[str, _Domain], wake_up: WakeUp) -> None:
         networks = (each.state for each in self._node.networks.shared(state).values())
-        network = next((each for each in networks if each.name == PROXY_NETWORK and each.has_proxy), None)
+        network = next((each for each in networks if each.name == PROXY_NETWORK and each.network.has_proxy), None)
         if network is None:
             self._note_no_proxy(state, domains, wake_up)
             return
@@ -152,7 +152,7 @@ class CertificateWatch:
 
     def _healthy_proxies(self, network: State) -> dict[str, str]:
         """Return the application of each healthy proxy in the shared ``network``, by its address."""
-        here, addresses = self._node, network.allocation.addresses(DEFAULT_NETWORK)
+        here, addresses = self._node, network.network.allocation.addresses(DEFAULT_NETWORK)
         found = sorted(
             (each.application, address)
             for each in network.guests

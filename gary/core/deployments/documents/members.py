@@ -1,0 +1,52 @@
+"""The entries in a deployment's document about its members and its operators."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from gary.model import roles
+from gary.model.identity import NodeId
+
+
+class MemberRole(StrEnum):
+    """A node's membership in a deployment.
+
+    ``invited``: another member has invited it. ``member``: it has confirmed. ``left``: it has left voluntarily.
+    ``forgotten``: the other members have removed it.
+    """
+
+    INVITED = "invited"
+    MEMBER = "member"
+    LEFT = "left"
+    FORGOTTEN = "forgotten"
+
+
+GONE = (MemberRole.LEFT, MemberRole.FORGOTTEN)
+
+
+@dataclass(frozen=True, slots=True)
+class DocumentMember:
+    """A node's membership entry. ``inviter``: the node that added it, or the node itself (see ``State.unheard``)."""
+
+    role: MemberRole
+    inviter: NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class Grant:
+    """An operator's permission to manage the deployment.
+
+    ``by``: the node that granted or revoked it. ``watchword``: the secret with which the operator verifies members.
+    ``expires_s``: Unix time, or 0 for never.
+    """
+
+    is_granted: bool
+    by: NodeId
+    watchword: bytes
+    role: roles.Role = roles.Role.ADMIN
+    expires_s: int = 0
+
+    @property
+    def is_limited(self) -> bool:
+        return self.role is not roles.Role.ADMIN or bool(self.expires_s)

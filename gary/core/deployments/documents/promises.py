@@ -1,0 +1,69 @@
+"""The promises in a deployment's document: which node runs which slot, and how that goes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from gary.model.identity import Claim, Generation, NodeId, Slot
+from gary.model.reasons import ReasonCode, code_of
+
+
+class PromiseState(StrEnum):
+    STARTING = "starting"
+    HEALTHY = "healthy"
+    FAILING = "failing"
+    WITHDRAWN = "withdrawn"
+    UNFAMILIAR = "unfamiliar"
+    """A state that only a newer Gary version knows. The node counts as running the slot."""
+
+
+@dataclass(frozen=True, slots=True)
+class Promise:
+    """A node's record that it runs a slot (one replica) at a generation, with the replica's current state.
+
+    ``boot_epoch``: the agent's boot epoch when it wrote this. A promise from before the agent's last start is no
+    evidence of health. ``once_healthy``: the slot has been healthy at ``generation``; never reset. ``yielding``:
+    another node may take over, because the slot keeps failing here or is being handed over. ``instead_of``: the
+    yielding nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
+    ``has_anonymous_data``: the slot has been healthy here with anonymous volumes. ``is_reserved``: because of such
+    volumes, the slot waits for this node if it goes down. ``exposed``: the container's ports, if a proxy may need
+    them. ``is_stopped``: the slot was stopped or scaled down, and its anonymous volumes are on this node.
+    ``is_unwritten``: the node has seen that the service writes no files to them (see ``anonymous_volumes``).
+    ``old_run``: the run of the container that a restart or a stop ends (see ``kept_containers``).
+    ``wiring``: takes the place of that label of a sidecar which was restarted with its owner.
+    """
+
+    node: NodeId
+    slot: Slot
+    claim: Claim
+    generation: Generation
+    boot_epoch: int
+    state: PromiseState
+    once_healthy: bool = False
+    yielding: bool = False
+    instead_of: tuple[NodeId, ...] = ()
+    reason: str = ""
+    further: bytes = b""
+    has_anonymous_data: bool = False
+    is_reserved: bool = False
+    exposed: tuple[str, ...] = ()
+    is_stopped: bool = False
+    is_unwritten: bool = False
+    old_run: str = ""
+    wiring: str = ""
+
+    @property
+    def reason_code(self) -> ReasonCode:
+        return code_of(self.reason)
+
+    @property
+    def is_slow_to_start(self) -> bool:
+        """Whether a container with data fails its health check, and keeps running because it has not passed it yet."""
+        return self.state is PromiseState.FAILING and self.reason_code is ReasonCode.STARTED
+
+    @property
+    def precedence(self) -> tuple[int, int, int, str]:
+        """The sort key for competing promises on one slot. The higher generation wins, then the lower claim."""
+        clock, author, _ = self.generation.order
+        return (-clock, -author, self.claim.lamport, self.claim.node)

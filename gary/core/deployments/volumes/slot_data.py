@@ -1,0 +1,147 @@
+"""Which slots have data, and on which node a deployment's document says that it is. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from gary import spec as specs
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.generations.service_versions import ServiceVersions
+from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, VolumeLocations
+from gary.core.replication.failover.records import GroupEntry
+from gary.model.identity import NodeId, Slot, service_of
+from gary.spec import Service, Spec
+from gary.spec.caches import has_only_anonymous_data
+
+
+@dataclass(frozen=True)
+class SlotData:
+    """``State.data``. The fields are those of ``State``."""
+
+    name: str
+    spec: Spec | None
+    services: Mapping[str, Service]
+    versions: ServiceVersions
+    promises: tuple[Promise, ...]
+    homes: tuple[HomeRecord, ...]
+    moves: tuple[MoveOrder, ...]
+    located: tuple[Location, ...]
+    adoptions: frozenset[tuple[Slot, bool]]
+    groups: tuple[GroupEntry, ...]
+
+    @cached_property
+    def latest_moves(self) -> Mapping[Slot, MoveOrder]:
+        """The latest move command for each slot that an operator has moved to another node."""
+        return {move.slot: move for move in sorted(self.moves, key=lambda move: (move.turn, move.to))}
+
+    @cached_property
+    def recorded_homes(self) -> Mapping[Slot, HomeRecord]:
+        """The record of which node has each stateful slot's data.
+
+        If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
+        """
+        found: dict[Slot, HomeRecord] = {}
+        for home in sorted(self.homes, key=lambda home: (-home.turn, home.since, home.node)):
+            if home.slot not in found and home.turn >= self._turn(home.slot):
+                found[home.slot] = home
+        return found
+
+    def _turn(self, slot: Slot) -> int:
+        move = self.latest_moves.get(slot)
+        return 0 if move is None else move.turn
+
+    def next_turn(self, slot: Slot) -> int:
+        """Return the version number for a move of ``slot`` that invalidates all its existing home node records."""
+        home = self.recorded_homes.get(slot)
+        return 1 + max(self._turn(slot), 0 if home is None else home.turn)
+
+    @cached_property
+    def locations(self) -> VolumeLocations:
+        proven = ((p.node, service_of(p.slot)) for p in self.promises if p.once_healthy and self.versions.is_current(p))
+        return VolumeLocations(self, proven)
+
+    @cached_property
+    def home_by_slot(self) -> Mapping[Slot, HomeRecord]:
+        """The ``recorded_homes``, except those of slots that an edit has given the data of another node."""
+        homes = self.recorded_homes
+        if not self.located and len({home.node for home in self.homes}) < 2:
+            return homes
+        stored = {slot for entry in self.group_entries.values() if not entry.record.is_ended for slot in entry.slots}
+        return {
+            slot: home
+            for slot, home in homes.items()
+            if slot in stored or not (nodes := self.locations.nodes_of(slot)) or home.node in nodes
+        }
+
+    def data_at(self, node: NodeId) -> Mapping[Slot, HomeRecord]:
+        """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""
+        own = (home for home in self.homes if home.node == node and home.slot in self.home_by_slot)
+        return {home.slot: home for home in own if home.turn >= self._turn(home.slot)}
+
+    @cached_property
+    def _with_data(self) -> frozenset[str]:
+        return frozenset(name for name, service in self.services.items() if specs.has_home(service))
+
+    def has_data(self, slot: Slot) -> bool:
+        """Whether ``slot`` is stateful: the current spec has it write data that would be missing on another host."""
+        return service_of(slot) in self._with_data or slot in self._awaiting_export or slot in self.bound_by_adoption
+
+    @cached_property
+    def adopted(self) -> frozenset[Slot]:
+        """The slots whose anonymous volumes have been written, or come from Docker Compose."""
+        return frozenset(slot for slot, has_volumes in self.adoptions if has_volumes)
+
+    @cached_property
+    def bound_by_adoption(self) -> frozenset[Slot]:
+        """The ``adopted`` slots that have a home node for no other reason. Gary 0.16 takes them for stateless."""
+        return frozenset(
+            slot
+            for slot in self.adopted
+            if (own := self.services.get(service_of(slot))) and has_only_anonymous_data(own)
+        )
+
+    @cached_property
+    def _awaiting_export(self) -> frozenset[Slot]:
+        """The slots whose anonymous volumes are still in replicated storage. They are stateful until the group ends."""
+        slots = (slot for entry in self.group_entries.values() if not entry.record.is_ended for slot in entry.slots)
+        homes = (home for slot in slots if (home := self.home_by_slot.get(slot)) and not home.sources)
+        return frozenset(home.slot for home in homes if service_of(home.slot) in self.services)
+
+    @cached_property
+    def sharing(self) -> Mapping[str, frozenset[str]]:
+        """For each service that shares data with other services, the services that must run on the same node."""
+        return {} if self.spec is None else specs.sharing(self.spec)
+
+    @cached_property
+    def group_entries(self) -> Mapping[str, GroupEntry]:
+        """The entry with the newest record for each replicated group, by the group's ID."""
+        return {entry.group: entry for entry in sorted(self.groups, key=lambda entry: (entry.group, entry.record.rank))}
+
+    @cached_property
+    def group_nodes(self) -> frozenset[NodeId]:
+        """The nodes that must be members because they keep copies or vote."""
+        return frozenset(node for entry in self.group_entries.values() for node in entry.nodes)
+
+    @cached_property
+    def _group_homes(self) -> Mapping[Slot, NodeId]:
+        return {
+            slot: home.node
+            for entry in self.group_entries.values()
+            if (home := self.home_by_slot.get(entry.slots[0])) is not None
+            if home.node == entry.record.home and not entry.record.is_ended
+            for slot in entry.slots
+            if self.has_data(slot) or service_of(slot) in self.sharing
+        }
+
+    def is_superseded(self, promise: Promise) -> bool:
+        """Whether another node has taken over the slot's replicated data, so that the promise no longer counts."""
+        return self.is_replicated_from_elsewhere(promise.node, promise.slot)
+
+    def is_replicated_from_elsewhere(self, node: NodeId, slot: Slot) -> bool:
+        """Whether the slot belongs to a replicated group whose home is another node than ``node``."""
+        return bool(self.groups) and self._group_homes.get(slot, node) != node
+
+    def has_moved_from(self, node: NodeId, slot: Slot) -> bool:
+        return slot in self.latest_moves and self.latest_moves[slot].to not in ("", node)
