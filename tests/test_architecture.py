@@ -38,8 +38,8 @@ ONLY_IN = {
     "matplotlib": ("simulations/plots.py",),
     "joblib": ("simulations/trials.py",),
     "cronsim": ("gary/spec/schedules.py",),
-    "apprise": ("gary/daemon/notifications/notifier.py",),
-    "requests": ("gary/daemon/notifications/notifier.py",),
+    "apprise": ("gary/daemon/notifications/sender_process.py",),
+    "requests": ("gary/daemon/notifications/sender_process.py",),
     "dask": ("simulations/trials.py",),
 }
 """The files that may import each third-party package. A path that ends with a slash includes everything under it."""

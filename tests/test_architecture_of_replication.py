@@ -26,7 +26,7 @@ SAVED_BY = {
     "owned": "replication/participant.py",
     "restarting_at_s": "replication/participant.py",
     "has_store": "replication/group.py",
-    "is_fenced": "replication/lease.py",
+    "is_fenced": "replication/lease_renewal.py",
     "sources": "replication/document_entry.py",
     "slots": "replication/home/home.py",
     "job_terms": "replication/home/job_results.py",

@@ -13,7 +13,7 @@ from typing import Final
 
 from gary.compose.errors import ErrorKind, Problems
 from gary.compose.tree import Entry, Table
-from gary.spec.settings import SETTINGS
+from gary.spec.engine_settings import SETTINGS
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from typing import Final
 
 from gary.compose.errors import Place, Problems
 from gary.compose.tree import Entry, Table
+from gary.spec.engine_settings import SETTINGS
 from gary.spec.model import RuntimeName, Service
-from gary.spec.settings import SETTINGS
 
 CONTAINER_ONLY: Final[Mapping[str, str]] = {
     "volumes": "a process uses the host's file system directly",

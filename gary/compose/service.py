@@ -14,6 +14,7 @@ from gary.compose.data_selection import with_data_selection
 from gary.compose.docker_socket import with_docker_socket
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
+from gary.compose.engine_settings import read_settings
 from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_mount, read_tmpfs, table_of
@@ -36,7 +37,6 @@ from gary.compose.runtimes import check_runtime
 from gary.compose.schedules import schedule_fields
 from gary.compose.secrets_and_configs import Declarations, read_files
 from gary.compose.service_references import volumes_from_mounts, with_network_of_service
-from gary.compose.settings import read_settings
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.model.identity import normalized_name

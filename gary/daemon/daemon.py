@@ -25,7 +25,7 @@ from typing import Any
 
 from gary import __version__
 from gary.api.key_socket import KEY_SOCKET_LIMITS, KeySocketCommands
-from gary.api.metrics import Metrics, Value
+from gary.api.metric_registry import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
 from gary.config import AgentConfig, content_ports, local_address, with_bind

@@ -344,7 +344,7 @@ class Service:
     - ``is_job``: the containers run to completion.
     - ``platform``: for example ``linux/arm64``.
     - ``spread``: node attributes over whose values the replicas are spread.
-    - ``settings``: the sorted engine pass-through keys of ``gary.spec.settings``.
+    - ``settings``: the sorted engine pass-through keys of ``gary.spec.engine_settings``.
     - ``hostname``: may contain the templates of ``gary.spec.templates``.
     - ``pin``: the exact image that ``image`` resolved to at deploy time.
     - ``edition``: represents that image in the fingerprint if the containers are older than the pin. It is the identity

@@ -18,12 +18,12 @@ from gary.transfer.containers.session import ContainerSession
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.images.blob_store import key_of
 from gary.transfer.images.downloads import FAILURES, Downloads, describe_error
+from gary.transfer.images.serving import Session
 from gary.transfer.ipc import Admit, ContainerOffer, DataOffer, SnapshotOffer
 from gary.transfer.pacer import Pacer
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection, Message
 from gary.transfer.replication import snapshot_streams
 from gary.transfer.replication.snapshot_programs import Streams
-from gary.transfer.sessions import Session
 from gary.transfer.volumes.data_copies import DataCopies
 
 TICKET_S = 60.0

@@ -20,20 +20,18 @@ Place = tuple[str, str]
 class Moves:
     """The modules and classes that were renamed between a release and the next version, from old name to new.
 
-    A key of ``modules`` also covers its submodules. The longest matching key is used. A key of
-    ``classes`` has the old module.
+    A key of ``modules`` also covers its submodules. The longest matching key is used.
     """
 
     modules: Mapping[str, str] = field(default_factory=dict)
-    classes: Mapping[Place, str] = field(default_factory=dict)
+    classes: Mapping[Place, Place] = field(default_factory=dict)
 
     def forward(self, place: Place) -> Place:
-        return _moved(place[0], self.modules), self.classes.get(place, place[1])
+        return _moved(place, self.modules, self.classes)
 
     def back(self, place: Place) -> Place:
-        module = _moved(place[0], {new: old for old, new in self.modules.items()})
-        names = {new: old for (where, old), new in self.classes.items() if where == module}
-        return module, names.get(place[1], place[1])
+        modules = {new: old for old, new in self.modules.items()}
+        return _moved(place, modules, {new: old for old, new in self.classes.items()})
 
 
 def _into(old: str, new: str, modules: str) -> dict[str, str]:
@@ -41,6 +39,7 @@ def _into(old: str, new: str, modules: str) -> dict[str, str]:
     return {f"{old}.{module}": f"{new}.{module}" for module in modules.split()}
 
 
+_D: Final = "gary.core.deployments"
 _MOVES_AFTER: Final[Mapping[str, Moves]] = {
     "0.17.0": Moves(
         modules={
@@ -83,27 +82,41 @@ _MOVES_AFTER: Final[Mapping[str, Moves]] = {
             "gary.core.content.replication": "gary.core.images.spare_copies",
             "gary.core.deployments.data": "gary.core.deployments.volumes",
             "gary.core.deployments.health": "gary.core.deployments.status",
+            "gary.core.replication.lease": "gary.core.replication.lease_renewal",
             "gary.core.stored": "gary.core.storage",
             "gary.core.volumes": "gary.core.volumes.volume_list",
+            "gary.spec.settings": "gary.spec.engine_settings",
             "gossip.membership": "gossip.membership.member_table",
         },
         classes={
-            ("gary.core.deployments.data.volume_locations", "Move"): "MoveOrder",
-            ("gary.core.replication.home.handover", "Move"): "RequestedHandover",
-            ("gary.core.deployments.documents.state", "Stage"): "UpdateStage",
-            ("gary.core.failover.records", "Stage"): "LiveStage",
-            ("gary.core.backups.catalog", "Role"): "SnapshotRole",
-            ("gary.core.deployments.documents.state", "Role"): "MemberRole",
-            ("gary.core.commands.data_choice.reports", "Report"): "DataReport",
-            ("gary.core.commands.drill.steps", "Report"): "DrillReport",
-            ("gary.core.replication.operations", "Operation"): "GroupOperation",
-            ("gary.core.deployments.data.volume_locations", "Home"): "HomeRecord",
-            ("gary.core.floating.holder", "Holder"): "AddressHolder",
-            ("gary.core.deployments.scheduling.handover", "Handover"): "SlotHandovers",
-            ("gary.core.io.backup_requests", "Snapshot"): "ResticSnapshot",
-            ("gary.core.replication.outbox", "Outbox"): "GroupOutbox",
-            ("gary.core.clones.location", "Location"): "AgentLocation",
-            ("gary.core.deployments.documents.document_sync", "Replication"): "DocumentSync",
+            ("gary.core.backups.catalog", "Role"): ("gary.core.backups.catalog", "SnapshotRole"),
+            ("gary.core.clones.location", "Location"): ("gary.core.nodes.clones.location", "AgentLocation"),
+            ("gary.core.commands.data_choice.reports", "Report"): (
+                "gary.core.commands.deploy.data_choice.reports",
+                "DataReport",
+            ),
+            (f"{_D}.data.volume_locations", "Home"): (f"{_D}.volumes.volume_locations", "HomeRecord"),
+            (f"{_D}.data.volume_locations", "Move"): (f"{_D}.volumes.volume_locations", "MoveOrder"),
+            (f"{_D}.documents.document_sync", "Replication"): (f"{_D}.documents.document_sync", "DocumentSync"),
+            (f"{_D}.documents.state", "Role"): (f"{_D}.documents.members", "MemberRole"),
+            (f"{_D}.documents.state", "PromiseState"): (f"{_D}.documents.promises", "PromiseState"),
+            (f"{_D}.documents.state", "Promise"): (f"{_D}.documents.promises", "Promise"),
+            (f"{_D}.documents.state", "TerminalStatus"): (f"{_D}.containers.exit_records", "TerminalStatus"),
+            (f"{_D}.documents.state", "Stage"): (f"{_D}.updates.update_records", "UpdateStage"),
+            (f"{_D}.documents.state", "UpdateStatus"): (f"{_D}.updates.update_records", "UpdateStatus"),
+            (f"{_D}.documents.state", "Rollback"): (f"{_D}.updates.update_records", "Rollback"),
+            (f"{_D}.documents.state", "DocumentMember"): (f"{_D}.documents.members", "DocumentMember"),
+            (f"{_D}.documents.state", "Grant"): (f"{_D}.documents.members", "Grant"),
+            (f"{_D}.scheduling.handover", "Handover"): (f"{_D}.scheduling.handover", "SlotHandovers"),
+            ("gary.core.failover.records", "Stage"): ("gary.core.replication.failover.records", "LiveStage"),
+            ("gary.core.floating.holder", "Holder"): ("gary.core.networks.floating.holder", "AddressHolder"),
+            ("gary.core.io.backup_requests", "Snapshot"): ("gary.core.io.backup_requests", "ResticSnapshot"),
+            ("gary.core.replication.home.handover", "Move"): (
+                "gary.core.replication.home.handover",
+                "RequestedHandover",
+            ),
+            ("gary.core.replication.operations", "Operation"): ("gary.core.replication.operations", "GroupOperation"),
+            ("gary.core.replication.outbox", "Outbox"): ("gary.core.replication.outbox", "GroupOutbox"),
         },
     ),
 }
@@ -128,9 +141,12 @@ def _moves_since(version: str) -> list[Moves]:
     return [_MOVES_AFTER.get(later, Moves()) for later in versions[versions.index(version) :]]
 
 
-def _moved(module: str, modules: Mapping[str, str]) -> str:
+def _moved(place: Place, modules: Mapping[str, str], classes: Mapping[Place, Place]) -> Place:
+    if place in classes:
+        return classes[place]
+    module, name = place
     fitting = [key for key in modules if module == key or module.startswith(f"{key}.")]
     if not fitting:
-        return module
+        return place
     key = max(fitting, key=len)
-    return modules[key] + module.removeprefix(key)
+    return modules[key] + module.removeprefix(key), name

@@ -35,7 +35,7 @@ LIBRARY_TESTS = {
         "tests/gossip/test_messages.py",
     ),
     ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/connections/test_nng_tls.py"),
-    ("apprise", "requests"): ("tests/gary/daemon/notifications/test_notifier.py",),
+    ("apprise", "requests"): ("tests/gary/daemon/notifications/test_sender_process.py",),
     ("pynacl",): ("tests/gary/core/access/trust",),
 }
 """The tests that exercise each group of libraries."""

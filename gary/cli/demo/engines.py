@@ -77,7 +77,7 @@ class DockerEngine:
             self._request("DELETE", f"/images/{IMAGE}")
 
     def _containers(self, node: str) -> list[str]:
-        from gary.runtime.docker.api import summary_of
+        from gary.runtime.docker.container_config import summary_of
 
         filters = quote(json.dumps({"label": [f"gary.node={node}"]}))
         body = self._request("GET", f"/containers/json?all=1&filters={filters}")

@@ -12,7 +12,7 @@ from gary.cli.setup.host_containers import list_containers
 from gary.cli.setup.session import Host, on_each
 from gary.model.identity import index_of, service_of
 from gary.model.versions import version_numbers
-from gary.runtime.docker.api import LABEL_DEPLOYMENT, LABEL_SLOT
+from gary.runtime.docker.container_config import LABEL_DEPLOYMENT, LABEL_SLOT
 from gary.spec import Mount, MountType
 from gary.spec.host_data import is_among_system_files
 

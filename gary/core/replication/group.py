@@ -53,7 +53,7 @@ from gary.core.replication.home.job_results import JobResults
 from gary.core.replication.home.last_writes import LastWrites
 from gary.core.replication.home.late_copies import LateCopies
 from gary.core.replication.home.versions import needed_for_rollbacks
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease_renewal import Lease
 from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
 from gary.core.replication.routine_reports import is_routine

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
-from gary.daemon.host.write_check import write_error
+from gary.daemon.host.disk_write_check import write_error
 from gary.docker_client import engine_directories
 from gary.model.host_faults import HostFault
 from gary.runtime.base import CheckedRuntime

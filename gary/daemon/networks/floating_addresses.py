@@ -22,7 +22,7 @@ from gary.core.io.io_requests import IoFailure
 from gary.daemon.io_failures import fails_with
 from gary.network.base import NetworkFailed
 from gary.network.connections.conntrack import delete_early_flows
-from gary.network.floating import neighbours
+from gary.network.floating import arp_packets
 from gary.network.floating.address_clients import list_clients, probe_clients
 from gary.network.floating.host_addresses import (
     HostAddress,
@@ -118,7 +118,7 @@ def _hold(request: HoldAddress) -> HoldResult:
     if not is_new and request.announces and request.defers and (rival := _rival(ip, link, lan, 1)):
         return HoldResult(True, rival)
     if is_new or request.announces:
-        neighbours.announce(link, ip)
+        arp_packets.announce(link, ip)
     return HoldResult(True, "" if is_new else _rival(ip, link, lan, 1))
 
 
@@ -173,5 +173,5 @@ def _gateways() -> set[Ip]:
 
 def _rival(ip: Ip, link: Link, lan: list[Link], probes: int) -> str:
     own_macs = {each.mac for each in lan}
-    mac = next(filter(None, (neighbours.probe(link, ip, own_macs) for _ in range(probes))), None)
-    return "" if mac is None else "unknown" if mac == neighbours.UNKNOWN_MAC else mac.hex(":")
+    mac = next(filter(None, (arp_packets.probe(link, ip, own_macs) for _ in range(probes))), None)
+    return "" if mac is None else "unknown" if mac == arp_packets.UNKNOWN_MAC else mac.hex(":")

@@ -58,7 +58,7 @@ class Notifications:
         try:
             async with asyncio.timeout(self._timeout_s):
                 child = await start_module(
-                    "gary.daemon.notifications.notifier", stdin=PIPE, stdout=PIPE, stderr=DEVNULL
+                    "gary.daemon.notifications.sender_process", stdin=PIPE, stdout=PIPE, stderr=DEVNULL
                 )
                 output, _ = await child.communicate(json.dumps(job).encode())
         except TimeoutError:

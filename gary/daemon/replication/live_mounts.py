@@ -20,7 +20,7 @@ from gary.daemon.replication.live_import import data_mount_of, origin_of
 from gary.daemon.volumes.data_locations import DataLocator
 from gary.model.identity import is_one_off
 from gary.runtime.base import HELPER_VOLUME_PREFIX, StartRequest, is_helper_volume
-from gary.runtime.docker.api import is_anonymous
+from gary.runtime.docker.container_config import is_anonymous
 from gary.runtime.errors import VolumeMissing
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType, Service

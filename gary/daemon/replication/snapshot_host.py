@@ -25,8 +25,8 @@ from gary.core.io.snapshot_requests import (
     TakeSnapshot,
     WatchStore,
 )
+from gary.daemon.host.disk_write_check import write_error
 from gary.daemon.host.slow_checks import SlowChecks
-from gary.daemon.host.write_check import write_error
 from gary.daemon.images.content import HostContent
 from gary.daemon.io_failures import fails_with
 from gary.daemon.replication.change_watch import ChangeWatch

@@ -17,7 +17,7 @@ from gary.core.host.host_policy import Policy, host_paths
 from gary.core.io.data_requests import DataOwner
 from gary.daemon.access.host_access import check_links, close_applications_directory, volume_objection
 from gary.runtime.base import VolumeLabels, taken_volume_reason, volume_name
-from gary.runtime.docker.api import is_anonymous
+from gary.runtime.docker.container_config import is_anonymous
 from gary.runtime.errors import StartRefused
 from gary.runtime.volume_store import EngineStorage
 from gary.spec import Mount, MountType, Service

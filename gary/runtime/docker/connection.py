@@ -21,7 +21,7 @@ from aiodocker.exceptions import DockerError
 from gary.docker_client import api_versions
 from gary.docker_client.client import REQUEST_S_MAX, EngineError
 from gary.docker_client.dialing import tls_context
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.errors import EngineUnavailable
 from gary.runtime.volume_links import target_of
 
@@ -127,7 +127,7 @@ class Connection:
     async def links_among(self, volumes: Iterable[Mapping[str, Any]]) -> dict[str, Path]:
         """Return the paths of the linked volumes, by name. See ``gary.runtime.volume_links``."""
         with self.translated():
-            named = (volume for volume in volumes if not api.is_anonymous(volume["Name"]))
+            named = (volume for volume in volumes if not container_config.is_anonymous(volume["Name"]))
             local = {v["Name"]: v.get("Mountpoint") or "" for v in named if v.get("Driver") == "local"}
         if not local:
             return {}
@@ -225,5 +225,5 @@ class Connection:
             raise EngineUnavailable(NAME, "the connection closed in the middle of a response") from error
         except (aiohttp.ClientError, OSError) as error:
             raise EngineUnavailable(NAME, str(error) or type(error).__name__) from error
-        except api.MALFORMED as error:
+        except container_config.MALFORMED as error:
             raise EngineUnavailable(NAME, f"invalid Docker API response ({error!r})") from error

@@ -18,7 +18,7 @@ from gary.docker_client import api_versions
 from gary.docker_client.client import REQUEST_S_MAX
 from gary.model.identity import is_one_off, normalized_name
 from gary.runtime.base import StartRequest, volume_name
-from gary.runtime.docker import api, networks, volumes
+from gary.runtime.docker import container_config, networks, volumes
 from gary.runtime.docker import mounts as docker_mounts
 from gary.runtime.docker.bridges import Bridges
 from gary.runtime.docker.connection import NAME, START_S_MAX, Connection, Refused
@@ -76,7 +76,7 @@ class Creation:
         """
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api_versions.numbers(docker.api_version.removeprefix("v"))
-            body = api.configuration(request, version)  # Raises before any volume is created.
+            body = container_config.configuration(request, version)  # Raises before any volume is created.
             if self._connection.is_podman:
                 await self._check_paths(service)
             if image is None:
@@ -100,11 +100,13 @@ class Creation:
             if service.mac_address:
                 networks.set_mac_address(body, service.mac_address, version)
             # Also without hooks, or a label of the service or its image could supply a privileged one.
-            body["Labels"][api.pre_stop_label(request.name)] = json.dumps(api.executions(service.pre_stop))
+            body["Labels"][container_config.pre_stop_label(request.name)] = json.dumps(
+                container_config.executions(service.pre_stop)
+            )
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
             created = await self._log_rotation.create(parameters, body)
             container_id = str(created["Id"])
-            if warning := api.warning_in(created):
+            if warning := container_config.warning_in(created):
                 remember(self._inventory.warnings, container_id, warning)
             return container_id
 
@@ -178,7 +180,7 @@ class Creation:
         try:
             made = await self._request("POST", "volumes/create", data=probe)
         except Refused as error:
-            return not api.is_path_missing_error(error.detail)
+            return not container_config.is_path_missing_error(error.detail)
         await self._request("DELETE", f"volumes/{made['Name']}")
         return True
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import NAME, Connection
 from gary.runtime.docker.inventory import Inventory, remember
 from gary.runtime.docker.other_writers import OtherWriters
@@ -62,12 +62,12 @@ class Events:
 
     async def _events(self) -> AsyncGenerator[None, None]:
         try:
-            async with self._connection.stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
+            async with self._connection.stream("events", {"filters": json.dumps(container_config.EVENTS)}) as content:
                 self._own_events.clear()
                 self._other_writers.forget()
                 yield None
                 async for line in self._connection.lines(content):
-                    event = api.event_of(line)
+                    event = container_config.event_of(line)
                     if event.action == "kill" and not event.ended:
                         continue  # If the signal ends the container, another event follows.
                     is_known = event.container_id in self._inventory.details

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
 from gary.docker_client.threads import EngineThreads
-from gary.runtime.docker import api, registries
+from gary.runtime.docker import container_config, registries
 from gary.runtime.docker.connection import Connection, Refused
 from gary.runtime.docker.errors import shorten_error
 from gary.runtime.docker.pull_stream import RegistryStalled
@@ -102,7 +102,9 @@ class DockerImages:
         async def ask(login: RegistryCredentials | None) -> Pin:
             if self._connection.is_podman:
                 return await self._resolve_by_pulling(name, login)
-            response = await self._query_registry(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
+            response = await self._query_registry(
+                name, f"distribution/{_quoted(container_config.tagged(name))}/json", login
+            )
             # Older engines report no platform for a single OCI manifest. Assume this one; the pull verifies it.
             variants = registries.variants_of(response.get("Platforms") or ()) or (Variant(self._platform),)
             return Pin(Origin.PUBLIC, variants, str(response["Descriptor"]["digest"]))
@@ -152,7 +154,7 @@ class DockerImages:
             pin = Pin(Origin.PUBLIC, variants or pulled.variants, pulled.digest)
             await self._add_own_tag(inspected["Id"], Image(name, pin, pulled.variants[0].platform))
             if "@" not in name:
-                await self._remove(api.tagged(name))
+                await self._remove(container_config.tagged(name))
             return pin
 
     async def _listed_by_podman(self, name: str, login: RegistryCredentials | None) -> list[Mapping[str, Any]]:

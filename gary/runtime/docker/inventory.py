@@ -18,7 +18,7 @@ from gary.runtime.base import (
     ContainerState,
     VolumeLabels,
 )
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import NAME, Connection, Refused
 from gary.runtime.docker.stops import was_stopped
 from gary.runtime.errors import (
@@ -42,7 +42,7 @@ class Inventory:
     """What is known about the containers of one engine. ``details``, ``warnings`` and ``runs`` are keyed by ID."""
 
     def __init__(self, connection: Connection) -> None:
-        self.details: dict[str, api.Detail] = {}
+        self.details: dict[str, container_config.Detail] = {}
         self.warnings: dict[str, str] = {}
         self.runs: dict[str, tuple[float, float]] = {}
         """On the engine's clock: a time between a container's last two runs, and the start of its last run."""
@@ -61,13 +61,13 @@ class Inventory:
             known.pop(container_id, None)
 
     async def containers(self, node: str | None) -> Sequence[Container]:
-        label = api.LABEL_DEPLOYMENT if node is None else f"{api.LABEL_NODE}={node}"
+        label = container_config.LABEL_DEPLOYMENT if node is None else f"{container_config.LABEL_NODE}={node}"
         # Docker 20.10 accepts no new connection while it shuts down, but lists stopping containers as running.
         async with self._connection.engine(REQUEST_S_MAX):
             await self._connection.ping()
         entries = await self._connection.containers(all=True, filters={"label": [label]})
         with self._connection.translated():
-            listed = [summary for summary in map(api.summary_of, entries) if summary is not None]
+            listed = [summary for summary in map(container_config.summary_of, entries) if summary is not None]
         present = {summary.id for summary in listed}
         self.details = {key: detail for key, detail in self.details.items() if key in present}
         containers = [await self._container(summary) for summary in listed]
@@ -92,7 +92,7 @@ class Inventory:
             self._poll.cancel()
         self._poll = asyncio.get_running_loop().call_later(HEALTH_POLL_S, self.poll_is_due.set)
 
-    async def _container(self, summary: api.Summary) -> Container | None:
+    async def _container(self, summary: container_config.Summary) -> Container | None:
         """Return a listed container with its details, inspecting it unless they are cached. None if it was removed."""
         detail = self.details.get(summary.id)
         if detail is not None and detail.sign == summary.sign and detail.inferred_health is None:
@@ -106,7 +106,7 @@ class Inventory:
         """Inspect a container. Return None if Gary does not manage it. Raises ``ContainerMissing``."""
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
-                read = api.inspected(await docker.containers.container(id_or_name).show(), self.details)
+                read = container_config.inspected(await docker.containers.container(id_or_name).show(), self.details)
         except Refused as error:
             if error.status == 404:
                 raise ContainerMissing(id_or_name) from error
@@ -163,13 +163,13 @@ class Inventory:
         run's last lines are dated after its exit, and the next run's first lines before its start.
         """
         async with self._connection.engine(REQUEST_S_MAX) as docker:
-            return api.seconds_of((await docker.system.info()).get("SystemTime"))
+            return container_config.seconds_of((await docker.system.info()).get("SystemTime"))
 
     def first_line_s(self, container_id: str, started_at_s: float) -> float:
         after_s, until_s = self.runs.get(container_id, (0.0, 0.0))
         if after_s <= started_at_s <= until_s:
             return after_s
-        return api.first_line_s(started_at_s, self.details.get(container_id))
+        return container_config.first_line_s(started_at_s, self.details.get(container_id))
 
     def remember_volumes(self, container: Container) -> None:
         """Remember the anonymous volumes of a container before its removal, so that its replacement gets them."""

@@ -21,7 +21,7 @@ from gary.runtime.base import (
     ContainerState,
     StartRequest,
 )
-from gary.runtime.docker import api, networks
+from gary.runtime.docker import container_config, networks
 from gary.runtime.docker.bridges import Bridges
 from gary.runtime.docker.connection import START_S_MAX, Connection, Refused
 from gary.runtime.docker.creation import Creation
@@ -112,13 +112,13 @@ class Lifecycle:
                 create = partial(self._creation.create_from, found) if found else self._creation.create
                 container_id = await create(request, runs=runs)
             except Refused as error:
-                if api.is_name_conflict_error(error.detail):
+                if container_config.is_name_conflict_error(error.detail):
                     present = await self._reuse_existing(request, runs=runs)
                     if present is not None:
                         return present
                     # The engine reserves a name shortly before the container appears and after it disappears.
                     await asyncio.sleep(attempt * REMOVAL_POLL_S)
-                elif not api.is_image_missing_error(error.detail):
+                elif not container_config.is_image_missing_error(error.detail):
                     raise StartRefused(shorten_error(error.detail, Confidential.of_service(service))) from error
                 elif not found and service.pull_policy is PullPolicy.NEVER:
                     raise ImageMissing(service.image, "pull_policy is never; load the image on this node") from error
@@ -198,7 +198,7 @@ class Lifecycle:
                 async with starting_as_victim(container_id, self._proc) if request.is_oom_victim else nullcontext():
                     await docker.containers.container(container_id).start()
         except Refused as error:
-            refusal = PortTaken if api.is_port_in_use_error(error.detail) else StartRefused
+            refusal = PortTaken if container_config.is_port_in_use_error(error.detail) else StartRefused
             if refusal is not PortTaken or not has_run or not await self._is_connected(container_id):
                 await self.stop(container_id, 0)
             raise refusal(shorten_error(error.detail, Confidential.of_service(request.service))) from error
@@ -211,7 +211,7 @@ class Lifecycle:
         return bool(await self._connection.read_container(f"{container_id}/json", networks.joined))
 
     async def _run_post_start(self, container_id: str, service: Service) -> None:
-        hooks = api.executions(service.post_start)
+        hooks = container_config.executions(service.post_start)
         if failure := await self._run_hooks(container_id, hooks, START_S_MAX):
             await self.stop(container_id, 0)
             raise StartRefused(f"post_start failed: {failure}")
@@ -282,7 +282,7 @@ class Lifecycle:
                     await handle.stop(t=grace)
                 await handle.delete(force=True)
         except Refused as error:
-            if api.is_removal_in_progress_error(error.detail):
+            if container_config.is_removal_in_progress_error(error.detail):
                 await self._wait_until_removed(container_id)
             elif error.status != 404:
                 raise StopFailed(shorten_error(error.detail)) from error

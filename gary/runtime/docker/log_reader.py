@@ -16,7 +16,7 @@ from gary.runtime.base import (
     LogChunk,
     LogWindow,
 )
-from gary.runtime.docker import api, logs
+from gary.runtime.docker import container_config, logs
 from gary.runtime.docker.connection import Connection, Refused
 from gary.runtime.docker.inventory import Inventory
 from gary.runtime.errors import (
@@ -76,7 +76,7 @@ class LogReader:
         except Refused as error:
             if error.status == 404:
                 raise ContainerMissing(container_id) from error
-            raise LogUnreadable(api.log_error_message(error.detail)) from error
+            raise LogUnreadable(container_config.log_error_message(error.detail)) from error
 
     async def _read_until(self, content: StreamReader, until_s: float) -> bytes:
         """Return the next data of a stream, or none if it has ended or is silent after the Unix time ``until_s``."""

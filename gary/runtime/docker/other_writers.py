@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Connection
 from gary.runtime.errors import EngineUnavailable
 
@@ -40,7 +40,7 @@ class OtherWriters:
         if self._is_outdated:
             entries = await self._connection.containers()
             with self._connection.translated():
-                others = [each for each in entries if each.get("Mounts") and api.summary_of(each) is None]
+                others = [each for each in entries if each.get("Mounts") and container_config.summary_of(each) is None]
                 ids = sorted(str(each["Id"]) for each in others)
                 # A container that waits for its restart does not die when it is stopped.
                 is_restarting = any(each["State"] == "restarting" for each in others)
@@ -64,7 +64,7 @@ class OtherWriters:
 def _parse_writer(inspected: Mapping[str, Any]) -> OtherWriter | None:
     from gary.runtime.other_containers import SHARES_DATA, OtherWriter, parse_container
 
-    found = replace(OtherWriter.of(parse_container(inspected)), command=api.command_of(inspected))
+    found = replace(OtherWriter.of(parse_container(inspected)), command=container_config.command_of(inspected))
     is_writing = found.is_running and any(mount.is_writable for mount in found.mounts)
     return found if is_writing and SHARES_DATA not in (inspected["Config"].get("Labels") or ()) else None
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from gary.model.identity import service_of
 from gary.runtime.base import ContainerState, VolumeLabels
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Connection, Refused
 from gary.runtime.docker.errors import shorten_error
 from gary.runtime.docker.volumes import (
@@ -69,7 +69,7 @@ class DockerProjects:
         with self._connection.translated():
             ours = [each for entry in entries if (each := _of_gary(entry))]
             others = {str(entry["Id"]) for entry in entries} - {container.id for container in ours}
-            named = [volume for volume in volumes if not api.is_anonymous(str(volume["Name"]))]
+            named = [volume for volume in volumes if not container_config.is_anonymous(str(volume["Name"]))]
             found = [*await self._inspected(sorted(others)), *ours]
             return await asyncio.to_thread(
                 lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)))
@@ -97,7 +97,10 @@ class DockerProjects:
         volumes = await self._connection.volumes()
         with self._connection.translated():
             return {
-                str(each["Name"]): (str(each["Mountpoint"]), (each.get("Labels") or {}).get(api.LABEL_DEPLOYMENT, ""))
+                str(each["Name"]): (
+                    str(each["Mountpoint"]),
+                    (each.get("Labels") or {}).get(container_config.LABEL_DEPLOYMENT, ""),
+                )
                 for each in filter(self._is_plain, volumes)
             }
 
@@ -143,7 +146,11 @@ class DockerProjects:
             labelled = reusable_volumes(slot, volumes, (), {})
             found = reusable_volumes(slot, volumes, containers, self._previous.get(slot, {}))
             unlabelled = {volume["Name"] for volume in volumes if owner_of(volume) is None}
-            running = [api.anonymous_mounts(each) for each in containers if (own := _of_gary(each)) and own.is_running]
+            running = [
+                container_config.anonymous_mounts(each)
+                for each in containers
+                if (own := _of_gary(each)) and own.is_running
+            ]
         kept = ((target, name) for target, name in known.items() if found.get(target, name) == name)
         await self.adopt(
             slot, application, {at: name for at, name in kept if name in unlabelled and at not in labelled}
@@ -174,7 +181,9 @@ class DockerProjects:
                 from gary.runtime.docker import hooks
 
                 # As under Compose, a hook that fails leaves the container running.
-                if error := await hooks.run(self._connection, container_id, api.executions(service.pre_stop), grace_s):
+                if error := await hooks.run(
+                    self._connection, container_id, container_config.executions(service.pre_stop), grace_s
+                ):
                     raise StopFailed(f"pre_stop failed: {error}")
             await self._connection.send("POST", f"{path}/stop", limit_s=grace_s + _STOP_MARGIN_S)
         except Refused as error:
@@ -215,12 +224,12 @@ class DockerProjects:
         project = str(labels.get(COMPOSE_PROJECT) or labels.get(SWARM_STACK) or "")
         key = str(labels.get("com.docker.compose.volume") or name.removeprefix(f"{project}_")) if project else ""
         is_empty = self._is_plain(volume) and _is_empty(str(volume["Mountpoint"]))
-        return OtherVolume(name, project, key, str(labels.get(api.LABEL_DEPLOYMENT) or ""), is_empty)
+        return OtherVolume(name, project, key, str(labels.get(container_config.LABEL_DEPLOYMENT) or ""), is_empty)
 
 
 def _of_gary(entry: Mapping[str, Any]) -> OtherContainer | None:
     """Describe a listed container of Gary. Its name would reveal its application (rule 2), so it gets its short ID."""
-    if (summary := api.summary_of(entry)) is None:
+    if (summary := container_config.summary_of(entry)) is None:
         return None
     return OtherContainer(
         summary.id,

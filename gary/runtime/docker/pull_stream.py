@@ -13,8 +13,8 @@ from typing import Final
 
 from gary.docker_client.image_sync import sync_images
 from gary.runtime.docker import registries
-from gary.runtime.docker.api import progress_error, tagged
 from gary.runtime.docker.connection import NAME, Connection, Refused
+from gary.runtime.docker.container_config import progress_error, tagged
 from gary.runtime.docker.errors import shorten_error
 from gary.runtime.errors import EngineUnavailable, ImageMissing
 from gary.text.untrusted_json import parse_json_object

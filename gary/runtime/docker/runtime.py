@@ -27,9 +27,9 @@ from gary.runtime.base import (
 )
 from gary.runtime.docker import stats
 from gary.runtime.docker import volumes as docker_volumes
-from gary.runtime.docker.api import LABEL_NODE
 from gary.runtime.docker.bridges import Bridges
 from gary.runtime.docker.connection import NAME, Connection, Refused
+from gary.runtime.docker.container_config import LABEL_NODE
 from gary.runtime.docker.creation import Creation
 from gary.runtime.docker.events import Events
 from gary.runtime.docker.images import REGISTRY_S_MAX, DockerImages

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gary.runtime.base import Usage
-from gary.runtime.docker.api import seconds_of
+from gary.runtime.docker.container_config import seconds_of
 
 
 def usage_of(stats: Mapping[str, Any]) -> Usage | None:

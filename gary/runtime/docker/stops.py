@@ -12,7 +12,7 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Connection, Refused
 
 STOP_EVENT_S: Final = 0.25
@@ -24,13 +24,15 @@ async def was_stopped(
 ) -> bool:
     """Whether a request to stop it has ended the container's last run. Raises ``EngineUnavailable``."""
 
-    async def events() -> list[api.EngineEvent]:
+    async def events() -> list[container_config.EngineEvent]:
         filters = json.dumps({"container": [container_id], "event": ["kill", "stop"]})
         try:
             # With ``until``, Podman ends the response before it has read its log.
             end = {"stream": "false"} if connection.is_podman else {"until": f"{await engine_time_s():.6f}"}
             query = {"filters": filters, "since": f"{started_at_s:.6f}", **end}
-            return list(map(api.event_of, (await connection.send("GET", "events", params=query)).splitlines()))
+            return list(
+                map(container_config.event_of, (await connection.send("GET", "events", params=query)).splitlines())
+            )
         except Refused:  # The engine keeps no events, or its clock was set back. The exit counts as a crash.
             return []
 

@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 from gary.runtime.base import LABEL_CONFINED, VolumeLabels
 from gary.runtime.docker import volume_links
-from gary.runtime.docker.api import LABEL_DEPLOYMENT, is_anonymous, summary_of
 from gary.runtime.docker.connection import Connection
+from gary.runtime.docker.container_config import LABEL_DEPLOYMENT, is_anonymous, summary_of
 from gary.runtime.docker.volumes import Entry, owner_of, plain_path, reusable_volumes, volume_labels
 from gary.runtime.errors import EngineUnavailable
 from gary.runtime.volume_store import ContainerMount, EngineStorage, StoredVolume

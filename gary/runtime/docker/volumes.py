@@ -24,7 +24,7 @@ from gary.runtime.base import (
     volume_name,
     with_confined_label,
 )
-from gary.runtime.docker.api import (
+from gary.runtime.docker.container_config import (
     LABEL_DEPLOYMENT,
     LABEL_NODE,
     LABEL_SLOT,

@@ -10,6 +10,7 @@ from typing import Final
 
 from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import limits
+from gary.spec.engine_settings import SETTINGS, Kind, Setting
 from gary.spec.floating_addresses import checked_address
 from gary.spec.model import (
     Alias,
@@ -70,7 +71,6 @@ from gary.spec.schema.scalars import (
     parsed,
 )
 from gary.spec.schema.schedules import TIME_ZONE
-from gary.spec.settings import SETTINGS, Kind, Setting
 from gary.spec.templates import host_name
 
 _PORT_KEYS: Final[Mapping[str, Read]] = {

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from gary.api.metrics import Metrics
+from gary.api.metric_registry import Metrics
 from gary.api.server import BODY_SIZE_BYTES_MAX, STATUS, STREAMS_MAX
 from gary.model.errors import CommandError, ErrorCode, SocketUnusable
 from tests.examples import examples

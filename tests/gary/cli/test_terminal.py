@@ -43,7 +43,7 @@ MAY_WRITE = {
     "gary/cli/setup/port_probe.py": "a pipe to gary setup",
     "gary/compose/__main__.py": "prints a page of the documentation",
     "gary/daemon/access/certificates.py": "a pipe to the agent",
-    "gary/daemon/notifications/notifier.py": "a pipe to the agent",
+    "gary/daemon/notifications/sender_process.py": "a pipe to the agent",
     "gary/network/cluster_socket/process.py": "a traceback for the agent's log",
     "gary/transfer/worker.py": "a pipe to the agent",
     "gary/uploads/write_secrets_and_files.py": "prints to a file",

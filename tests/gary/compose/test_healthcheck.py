@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.compose import load
 from gary.runtime.base import Labels, StartRequest
-from gary.runtime.docker.api import configuration
+from gary.runtime.docker.container_config import configuration
 from gary.spec import Spec, decode, encode, fingerprint
 
 

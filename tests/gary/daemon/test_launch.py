@@ -38,7 +38,7 @@ def _run_in_agent_process(code: str, **variables: str) -> str:
 @pytest.mark.long
 def test_metrics_can_be_scraped_from_a_loaded_agent() -> None:
     code = (
-        "from gary.api.metrics import Metrics; metrics = Metrics(); "
+        "from gary.api.metric_registry import Metrics; metrics = Metrics(); "
         "metrics.add_counters('api', lambda: {'requests': 3}); "
         "print([line for line in metrics.render().decode().splitlines() if line.startswith('gary_')])"
     )

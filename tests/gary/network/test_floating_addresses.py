@@ -22,8 +22,8 @@ from gary.daemon.host.host_location import locate
 from gary.model.errors import ConfigError
 from gary.network.base import NetworkFailed
 from gary.network.floating import host_addresses
+from gary.network.floating.arp_packets import advertiser, arp_sender
 from gary.network.floating.host_addresses import lan_subnets
-from gary.network.floating.neighbours import advertiser, arp_sender
 from tests.benchmarks.measuring import wait_until
 from tests.engines.namespaces import Machine, Switch
 from tests.engines.outside import in_namespace

@@ -121,7 +121,7 @@ def test_all_code_of_the_agent_and_its_child_processes_loads_after_an_upgrade(in
     names = [".".join(file.relative_to(installed).with_suffix("").parts) for file in installed.glob("gary/*/**/*.py")]
     names = [name for name in names if not name.startswith(of_the_client) and not name.endswith(("__", "testing"))]
     names.remove(
-        "gary.daemon.notifications.notifier"
+        "gary.daemon.notifications.sender_process"
     )  # Its libraries are pinned once there is a receiver; see the next test.
     assert "gary.core.replication.group" in names
     (installed / "names.json").write_text(json.dumps(names))

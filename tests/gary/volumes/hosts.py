@@ -25,7 +25,7 @@ from gary.daemon.data_handlers import HostData
 from gary.daemon.images.content import HostContent
 from gary.daemon.uploads.mounts import Files
 from gary.runtime.base import Labels
-from gary.runtime.docker.api import engine_labels
+from gary.runtime.docker.container_config import engine_labels
 from gary.runtime.docker.runtime import DockerRuntime
 from gary.spec import Mount, Service
 from gary.transfer.base import Source

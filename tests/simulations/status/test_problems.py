@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.api.metrics import Metrics
+from gary.api.metric_registry import Metrics
 from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.cli.nodes.nodes_output import nodes_table
 from gary.cli.status.problems_output import degraded_lines, other_lines

@@ -1,10 +1,12 @@
 """Tests for agents of released versions: their archived sources, value translation, and mixed clusters."""
 
+import re
 import subprocess
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -12,6 +14,7 @@ import pytest
 
 from simulations.checkers import liveness
 from simulations.cluster import Cluster
+from simulations.releases import names
 from simulations.releases.archive import make, read, releases, unpack
 from simulations.releases.translation import Translation
 from simulations.run import Run
@@ -35,6 +38,17 @@ def test_the_sources_of_a_release_match_its_commit(version: str) -> None:
         pytest.skip(f"the Git history does not contain {commit}")
     assert unpack(make(commit)) == (commit, sources)
     assert f'"{version}"' in sources["gary/__init__.py"]
+
+
+@each_release
+def test_each_class_that_a_release_exchanges_with_the_simulator_has_its_current_name(version: str) -> None:
+    """A value whose class has moved unnoticed would be dropped on its way to the released agent."""
+    exchanged = re.compile(r"gary/(core/io/\w+|\w+/base|core/deployments/documents/state)\.py")
+    for path, source in read(version)[1].items():
+        for name in re.findall(r"^class (\w+)", source, re.MULTILINE) if exchanged.fullmatch(path) else ():
+            old = path.removesuffix(".py").replace("/", "."), name
+            module, new_name = names.present(version, old)
+            assert names.released(version, (getattr(import_module(module), new_name).__module__, new_name)) == old
 
 
 @each_release

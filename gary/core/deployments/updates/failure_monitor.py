@@ -17,8 +17,8 @@ from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
 from gary.core.deployments.updates.replica_order import delay_s
-from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
 from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
+from gary.core.deployments.updates.update_verdict import is_monitored, update_status_for
 from gary.model import frozen_text
 from gary.model.identity import Generation, Slot
 from gary.model.reasons import ReasonCode

@@ -22,7 +22,7 @@ from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
-from gary.core.deployments.updates.slot_status import failed_updates, is_halted
+from gary.core.deployments.updates.update_verdict import failed_updates, is_halted
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode

@@ -15,8 +15,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import rolled_back_files
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job, plan
-from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.core.deployments.updates.update_records import Rollback
+from gary.core.deployments.updates.update_verdict import failed_updates, is_halted
 from gary.model.identity import Generation
 from gary.spec import FailureAction, Service, Spec, SpecError
 

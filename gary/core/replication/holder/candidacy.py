@@ -39,7 +39,7 @@ from gary.core.replication.failover.protocol import (
 from gary.core.replication.failover.records import Intent, Kind, LiveStage, Report, name_of
 from gary.core.replication.failover.vote_wait import LISTEN_S
 from gary.core.replication.holder.lost_writes import missed_s, takeover_from
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease_renewal import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers

@@ -11,7 +11,7 @@ from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Term
 from gary.core.replication.failover.records import Intent, Kind, LiveStage
 from gary.core.replication.holder.candidacy import Candidacy
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease_renewal import Lease
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.model.identity import NodeId

@@ -33,7 +33,7 @@ from gary.core.replication.home.restores import STOPPED_FOR_IMPORT, Restore, Res
 from gary.core.replication.home.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.home.successors import must_stop_with_agent, successor_at_shutdown
 from gary.core.replication.home.versions import Versions
-from gary.core.replication.lease import Lease, next_renewal_at
+from gary.core.replication.lease_renewal import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.core.replication.transfers import Transfers

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover.protocol import Position
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease_renewal import Lease
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
 

@@ -28,7 +28,7 @@ from gary.core.replication.home.handover import (
     OnFailure,
 )
 from gary.core.replication.home.successors import ranked_holders
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease_renewal import Lease
 from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId

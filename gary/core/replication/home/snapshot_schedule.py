@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 from gary.core.io.snapshot_requests import WatchStore
 from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.replication.failover.records import LiveStage, name_of
-from gary.core.replication.lease import next_renewal_at
+from gary.core.replication.lease_renewal import next_renewal_at
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate

@@ -14,7 +14,7 @@ import pytest
 
 from gary.cli.demo.engines import DockerEngine
 from gary.runtime.base import Labels
-from gary.runtime.docker.api import engine_labels
+from gary.runtime.docker.container_config import engine_labels
 
 LABELS = engine_labels("web", Labels("d", "web/0", "1", "a", "n"))
 

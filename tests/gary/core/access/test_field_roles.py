@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from gary.core.commands.access.field_roles import FIELD_ROLES, SETTING_ROLES, admin_values
 from gary.model.roles import Role
 from gary.spec import Hook, Service, Spec
-from gary.spec.settings import SETTINGS
+from gary.spec.engine_settings import SETTINGS
 
 
 def classes_in(hint):

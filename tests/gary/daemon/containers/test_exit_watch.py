@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from gary.daemon.containers.exit_watch import ExitWatch
-from gary.runtime.docker.api import event_of
+from gary.runtime.docker.container_config import event_of
 
 
 @dataclass

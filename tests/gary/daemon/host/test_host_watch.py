@@ -5,8 +5,8 @@ import resource
 import time
 from pathlib import Path
 
+from gary.daemon.host.disk_write_check import write_error
 from gary.daemon.host.host_watch import if_overdue
-from gary.daemon.host.write_check import write_error
 
 
 def test_the_write_check_leaves_no_file_and_ignores_a_missing_directory(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ import pytest
 from gary.docker_client import api_versions
 from gary.network.base import default_host_name
 from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.pull_stream import RegistryStalled
 from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import EngineUnavailable, ImageMissing, NameTaken, StartRefused, VolumeKept
@@ -232,7 +232,7 @@ class TestFields:
     async def test_a_start_interval_is_honoured_or_refused(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         request = bench.request(healthcheck=Healthcheck(("CMD", "true"), start_period_s=60, start_interval_s=0.1))
-        if api_versions.numbers(engine.ask("GET", "/version")["ApiVersion"]) < api.START_INTERVAL_API:
+        if api_versions.numbers(engine.ask("GET", "/version")["ApiVersion"]) < container_config.START_INTERVAL_API:
             with pytest.raises(StartRefused, match="start_interval needs engine API"):
                 await runtime.start(request)
         else:
@@ -437,7 +437,9 @@ class OldContainer:
 
 def create_as_0_1(engine: Engine, request: StartRequest) -> OldContainer:
     """Create a container as Gary 0.1 does, which lets the engine create the volumes."""
-    created = engine.ask("POST", f"/containers/create?name={request.name}", api.configuration(request, (1, 41)))
+    created = engine.ask(
+        "POST", f"/containers/create?name={request.name}", container_config.configuration(request, (1, 41))
+    )
     mounts = engine.ask("GET", f"/containers/{created['Id']}/json")["Mounts"]
     return OldContainer(created["Id"], {mount["Destination"]: mount["Name"] for mount in mounts})
 
@@ -675,7 +677,7 @@ class FakePodman(FakeEngine):
     It filters events by Podman's event names but reports Docker's, and a label filter matches only with its value.
     """
 
-    labels = api.engine_labels("web", Labels("d", "web/0", "1", "a", "n"))
+    labels = container_config.engine_labels("web", Labels("d", "web/0", "1", "a", "n"))
 
     def __init__(self, event: str = "", container: str = "1", labels: Mapping[str, str] = labels) -> None:
         super().__init__()

@@ -12,8 +12,8 @@ import pytest
 
 from gary.compose import load
 from gary.runtime.base import StartRequest
-from gary.runtime.docker import api
-from gary.runtime.docker.api import pre_stop_label
+from gary.runtime.docker import container_config
+from gary.runtime.docker.container_config import pre_stop_label
 from gary.runtime.errors import ImageMissing, LogUnreadable, StartRefused
 from gary.runtime.testing import Bench, written
 from gary.spec.platforms import architecture
@@ -91,7 +91,8 @@ async def test_the_engine_applies_each_setting_or_warns_that_it_discarded_it(eng
         for rate in ("ReadBps", "ReadIOps", "WriteBps", "WriteIOps")
     }
     assert (
-        wanted.items() <= api.configuration(request(bench, **keys, blkio_config=blkio), (1, 41))["HostConfig"].items()
+        wanted.items()
+        <= container_config.configuration(request(bench, **keys, blkio_config=blkio), (1, 41))["HostConfig"].items()
     )
     for field, value in wanted.items():
         assert host[field] == value or (host[field] in (None, 0, -1, "", []) and container.warning), field

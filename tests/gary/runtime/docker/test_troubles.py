@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 
 from gary.runtime.base import Attachment, ContainerState, Labels, StartRequest
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Refused
 from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import (
@@ -89,7 +89,9 @@ class BusyEngine:
                 self.container["State"] |= {"Status": "exited", "StartedAt": started, "FinishedAt": finished}
             case "GET", "containers", _, "logs":
                 since_s = float(request.query.get("since", 0))
-                return web.Response(text="".join(line for at, line in self._log if api.seconds_of(at) >= since_s))
+                return web.Response(
+                    text="".join(line for at, line in self._log if container_config.seconds_of(at) >= since_s)
+                )
             case "GET", "info":
                 body = {"SystemTime": self._now()}
             case "GET", "networks":

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.runtime.base import Labels, StartRequest, Volume, VolumeLabels
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker import volumes as docker_volumes
 from gary.runtime.errors import VolumeMissing
 from gary.spec import Mount, MountType, Service
-from tests.gary.runtime.docker.test_api import JSON
+from tests.gary.runtime.docker.test_container_config import JSON
 
 LABELS = Labels("d", "web/1", "1", "a", "n")
 ANONYMOUS = Mount(MountType.VOLUME, "", "/data")
@@ -27,14 +27,16 @@ def request(*mounts: Mount) -> StartRequest:
 
 def volume(letter: str, *, created_at: str = "", labels: Labels | None = None) -> dict[str, Any]:
     """Return the list entry of a volume mounted at /data. Without ``labels`` it is like one from Gary 0.1."""
-    engine_labels = {} if labels is None else {**api.engine_labels("", labels), docker_volumes.LABEL_TARGET: "/data"}
+    engine_labels = (
+        {} if labels is None else {**container_config.engine_labels("", labels), docker_volumes.LABEL_TARGET: "/data"}
+    )
     return {"Name": NAMES[letter], "CreatedAt": created_at, "Labels": engine_labels or None}
 
 
 def container(state: str, letter: str, *, name: str = "web") -> dict[str, Any]:
     """Return the list entry of a container of the slot that mounts this volume at /data."""
     mount = {"Type": "volume", "Name": NAMES[letter], "Destination": "/data", "RW": True}
-    labels = api.engine_labels("web", LABELS)
+    labels = container_config.engine_labels("web", LABELS)
     return {"Id": letter, "Names": [f"/{name}"], "Labels": labels, "State": state, "Mounts": [mount]}
 
 
@@ -146,5 +148,5 @@ def test_any_engine_response_is_parsed_or_malformed(response: dict[str, Any]) ->
     ):
         try:
             read()
-        except api.MALFORMED:
+        except container_config.MALFORMED:
             continue

@@ -1,4 +1,4 @@
-"""Parse the engine pass-through keys listed in ``gary.spec.settings``, such as ``cpu_shares`` and ``blkio_config``."""
+"""Parse the pass-through keys listed in ``spec.engine_settings``, such as ``cpu_shares`` and ``blkio_config``."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from gary.compose.errors import InvalidValue, Problems
 from gary.compose.mounts import table_of
 from gary.compose.readers import absolute_path, parsed, read_list, sorted_pairs, table, text
 from gary.compose.tree import Entry, Node
+from gary.spec.engine_settings import SETTINGS, Kind, Setting
 from gary.spec.model import SettingValue
-from gary.spec.settings import SETTINGS, Kind, Setting
 
 
 def read_settings(entries: Mapping[str, Entry], problems: Problems) -> tuple[tuple[str, SettingValue], ...]:

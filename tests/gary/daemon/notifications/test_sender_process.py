@@ -10,7 +10,7 @@ import pytest
 
 from gary.core.io.io_requests import IoFailure
 from gary.core.notifications.io_requests import CheckUrl, MeasureDisks, Message, SendMessage
-from gary.daemon.notifications import notifier
+from gary.daemon.notifications import sender_process
 from gary.daemon.notifications.delivery import Notifications
 from tests.inboxes import mail_server, webhook
 
@@ -22,11 +22,13 @@ WEB = ["http://127.0.0.1:{port}/canary", "json://127.0.0.1:{port}/canary", "ntfy
 
 
 def send(url: str, port: int) -> str:
-    return notifier.run({"action": "send", "url": url.format(port=port), "is_heartbeat": False, "message": MESSAGE})
+    return sender_process.run(
+        {"action": "send", "url": url.format(port=port), "is_heartbeat": False, "message": MESSAGE}
+    )
 
 
 def check(url: str, *, is_heartbeat: bool = False) -> str:
-    return notifier.run({"action": "check", "url": url, "is_heartbeat": is_heartbeat})
+    return sender_process.run({"action": "check", "url": url, "is_heartbeat": is_heartbeat})
 
 
 @pytest.mark.parametrize("url", [*WEB, MAIL])
@@ -52,7 +54,7 @@ def test_a_chat_service_gets_no_mention_and_no_markup(url: str, monkeypatch: pyt
     with webhook() as inbox:
         monkeypatch.setattr(NotifyDiscord, "notify_url", f"http://127.0.0.1:{inbox.port}")
         job = {"action": "send", "url": url.format(port=inbox.port), "is_heartbeat": False, "message": message}
-        assert notifier.run(job) == ""
+        assert sender_process.run(job) == ""
     assert inbox.letters[0].body.replace("\N{ZERO WIDTH SPACE}", "!").splitlines() == [
         r"a\_b\_c failed",
         r"x@!everyone @!all \<@!1\> \[a\](http://b) \*\*c\*\* root@node-1",
@@ -65,7 +67,7 @@ def test_a_message_goes_to_the_thread_in_a_discord_webhook(monkeypatch: pytest.M
     url = f"https://discord.com/api/webhooks/{'1' * 18}/{'t' * 64}?thread_id=42"
     with webhook() as inbox:
         monkeypatch.setattr(NotifyDiscord, "notify_url", f"http://127.0.0.1:{inbox.port}")
-        assert notifier.run({"action": "send", "url": url, "is_heartbeat": False, "message": MESSAGE}) == ""
+        assert sender_process.run({"action": "send", "url": url, "is_heartbeat": False, "message": MESSAGE}) == ""
     assert inbox.letters[0].to.endswith("?thread_id=42")
 
 
@@ -81,10 +83,10 @@ def test_pagerduty_gets_an_incident_for_each_problem_and_its_resolution(monkeypa
     }
     with webhook() as inbox:
         monkeypatch.setitem(pagerduty.PAGERDUTY_API_LOOKUP, "us", f"http://127.0.0.1:{inbox.port}")
-        assert notifier.run(job) == ""
+        assert sender_process.run(job) == ""
         events = {letter.fields["dedup_key"]: letter.fields["event_action"] for letter in inbox.letters}
         inbox.status = 429
-        assert notifier.run(job) == "HTTP status 429"
+        assert sender_process.run(job) == "HTTP status 429"
     assert events == {"a": "trigger", "b": "resolve"}
 
 
@@ -130,7 +132,7 @@ def test_the_documented_kinds_of_urls_are_valid_and_a_heartbeat_needs_a_web_addr
 def test_apprise_has_every_allowed_scheme() -> None:
     from apprise.manager_plugins import NotificationManager
 
-    assert set(notifier.SERVICES) <= set(NotificationManager().schemas())
+    assert set(sender_process.SERVICES) <= set(NotificationManager().schemas())
 
 
 @pytest.mark.long

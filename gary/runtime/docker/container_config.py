@@ -1,6 +1,6 @@
 """Converts a service's spec into Docker API requests, and parses the engine's containers and events.
 
-No IO, so every field of a spec can be tested without an engine. ``docker.py`` sends the requests. The code targets API
+No IO, so every field of a spec can be tested without an engine. ``runtime`` sends the requests. The code targets API
 1.41 (Docker 20.10), newer engines, and Podman's Docker-compatible API.
 """
 
@@ -32,8 +32,8 @@ from gary.runtime.docker.errors import shorten_error
 from gary.runtime.errors import StartRefused
 from gary.runtime.redaction import Confidential
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
+from gary.spec.engine_settings import SETTINGS, Kind
 from gary.spec.model import SettingValue
-from gary.spec.settings import SETTINGS, Kind
 from gary.text.untrusted_json import parse_json_object
 
 LABEL_NAME: Final = "gary.name"

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.runtime.base import ContainerState, Health, Labels, LogChunk, PublishedPort, StartRequest, volume_name
-from gary.runtime.docker import api
+from gary.runtime.docker import container_config
 from gary.runtime.docker.logs import LogFrames
 from gary.runtime.errors import StartRefused
 from gary.spec import Device, Mount, MountType, Port, Service, Ulimit
@@ -42,7 +42,7 @@ def entry(**changes: Any) -> dict[str, Any]:
     plain = {
         "Id": "1",
         "Names": ["/web"],
-        "Labels": api.engine_labels("web", LABELS),
+        "Labels": container_config.engine_labels("web", LABELS),
         "State": "running",
         "Status": "Up 3 seconds",
         "Ports": [],
@@ -54,32 +54,34 @@ def inspection(**changes: Any) -> dict[str, Any]:
     plain = {
         "Id": "1",
         "Name": "/web",
-        "Config": {"Labels": api.engine_labels("web", LABELS)},
+        "Config": {"Labels": container_config.engine_labels("web", LABELS)},
         "State": {"Status": "running"},
     }
     return {**plain, **changes}
 
 
 def test_labels_round_trip() -> None:
-    assert api.labels_of(api.engine_labels("web", LABELS), ["/web"]) == LABELS
+    assert container_config.labels_of(container_config.engine_labels("web", LABELS), ["/web"]) == LABELS
 
 
-@pytest.mark.parametrize("missing", sorted(api.engine_labels("web", LABELS).keys() - {api.LABEL_WIRING}))
+@pytest.mark.parametrize(
+    "missing", sorted(container_config.engine_labels("web", LABELS).keys() - {container_config.LABEL_WIRING})
+)
 def test_a_container_that_lacks_a_label_is_not_ours(missing: str) -> None:
-    labels = api.engine_labels("web", LABELS)
+    labels = container_config.engine_labels("web", LABELS)
     del labels[missing]
-    assert api.summary_of(entry(Labels=labels)) is None
+    assert container_config.summary_of(entry(Labels=labels)) is None
 
 
 @given(st.lists(st.sampled_from(["/web", "/angry_bohr", "/angry_bohr/web", "/web/db"]), unique=True))
 def test_a_container_is_recognized_by_its_own_name_despite_link_aliases(names: list[str]) -> None:
-    summary = api.summary_of(entry(Names=names))
+    summary = container_config.summary_of(entry(Names=names))
     assert (summary and summary.name) == ("web" if "/web" in names else None)
 
 
 def test_an_inspected_container_with_another_name_than_we_gave_it_is_not_ours() -> None:
-    assert api.inspected(inspection()) is not None
-    assert api.inspected(inspection(Name="/angry_bohr")) is None
+    assert container_config.inspected(inspection()) is not None
+    assert container_config.inspected(inspection(Name="/angry_bohr")) is None
 
 
 @pytest.mark.parametrize(
@@ -100,14 +102,14 @@ def test_an_inspected_container_with_another_name_than_we_gave_it_is_not_ours() 
 def test_the_status_line_gives_state_health_and_exit_code(
     state: str, status: str, seen: tuple[ContainerState, Health, int | None]
 ) -> None:
-    summary = api.summary_of(entry(State=state, Status=status))
+    summary = container_config.summary_of(entry(State=state, Status=status))
     assert summary is not None
     assert (summary.state, summary.health, summary.exit_code) == seen
 
 
 def test_a_port_that_is_published_on_every_address_is_one_port() -> None:
     port = {"PrivatePort": 80, "PublicPort": 32768, "Type": "tcp"}
-    summary = api.summary_of(
+    summary = container_config.summary_of(
         entry(Ports=[{**port, "IP": "::"}, {**port, "IP": "0.0.0.0"}, {"PrivatePort": 90, "Type": "tcp"}])
     )
     assert summary is not None
@@ -117,9 +119,11 @@ def test_a_port_that_is_published_on_every_address_is_one_port() -> None:
 @pytest.mark.parametrize("address", [{}, {"IP": ""}, {"IP": "0.0.0.0"}])
 def test_a_port_without_an_address_is_published_on_every_one(address: dict[str, str]) -> None:
     """Podman leaves the address out of its list, and empty in an inspection."""
-    summary = api.summary_of(entry(Ports=[{"PrivatePort": 80, "PublicPort": 8080, "Type": "tcp", **address}]))
+    summary = container_config.summary_of(
+        entry(Ports=[{"PrivatePort": 80, "PublicPort": 8080, "Type": "tcp", **address}])
+    )
     host = {"HostIp": address.get("IP", ""), "HostPort": "8080"}
-    read = api.inspected(inspection(NetworkSettings={"Ports": {"80/tcp": [host]}}))
+    read = container_config.inspected(inspection(NetworkSettings={"Ports": {"80/tcp": [host]}}))
     assert summary is not None
     assert read is not None
     assert summary.ports == read[0].ports == (PublishedPort(80, "tcp", "0.0.0.0", 8080),)
@@ -128,14 +132,14 @@ def test_a_port_without_an_address_is_published_on_every_one(address: dict[str, 
 @pytest.mark.parametrize("health", [{}, {"Health": None}, {"Health": {"Status": "", "FailingStreak": 0, "Log": None}}])
 def test_a_container_without_a_health_check_has_no_health(health: dict[str, Any]) -> None:
     """Podman reports this with an empty status."""
-    read = api.inspected(inspection(State={"Status": "running", **health}))
+    read = container_config.inspected(inspection(State={"Status": "running", **health}))
     assert read is not None
     assert read[0].health is Health.NONE
 
 
 def test_a_container_whose_health_is_reset_after_a_pause_is_starting() -> None:
     """Podman 5 reports this with the status ``reset``."""
-    read = api.inspected(inspection(State={"Status": "running", "Health": {"Status": "reset"}}))
+    read = container_config.inspected(inspection(State={"Status": "running", "Health": {"Status": "reset"}}))
     assert read is not None
     assert read[0].health is Health.STARTING
 
@@ -151,8 +155,8 @@ def test_a_container_whose_health_is_reset_after_a_pause_is_starting() -> None:
     ],
 )
 def test_an_unchanged_list_entry_needs_no_new_inspection(status: str, state: dict[str, Any]) -> None:
-    summary = api.summary_of(entry(State=state["Status"], Status=status))
-    read = api.inspected(inspection(State=state))
+    summary = container_config.summary_of(entry(State=state["Status"], Status=status))
+    read = container_config.inspected(inspection(State=state))
     assert summary is not None
     assert read is not None
     assert summary.sign == read[1].sign
@@ -162,25 +166,25 @@ def test_a_container_does_not_inherit_ports_from_the_labels_of_a_committed_image
     earlier = Service("web", image="i", network_mode="host", ports=(Port(80),))
     labels: dict[str, str] = {}
     for service in (earlier, Service("web", image="made-of-it", network_mode="host")):
-        labels |= api.configuration(StartRequest("web", "app", LABELS, service, "0"), (1, 41))["Labels"]
-    summary = api.summary_of(entry(Labels=labels))
+        labels |= container_config.configuration(StartRequest("web", "app", LABELS, service, "0"), (1, 41))["Labels"]
+    summary = container_config.summary_of(entry(Labels=labels))
     assert summary is not None
     assert summary.ports == ()
 
 
 @given(st.dictionaries(st.sampled_from(KEYS), JSON))
 def test_any_entry_is_read_or_malformed(changes: dict[str, Any]) -> None:
-    for read, plain in ((api.summary_of, entry), (api.inspected, inspection)):
+    for read, plain in ((container_config.summary_of, entry), (container_config.inspected, inspection)):
         try:
             read(plain(**changes))
-        except api.MALFORMED:
+        except container_config.MALFORMED:
             continue
 
 
 @given(st.binary(max_size=64) | JSON.map(lambda value: json.dumps(value).encode()))
 def test_parsing_any_event_or_progress_line_never_raises(line: bytes) -> None:
-    assert isinstance(api.event_of(line), api.EngineEvent)
-    assert isinstance(api.progress_error(line), str)
+    assert isinstance(container_config.event_of(line), container_config.EngineEvent)
+    assert isinstance(container_config.progress_error(line), str)
 
 
 @given(
@@ -213,12 +217,12 @@ def test_any_bytes_parse_as_log_chunks(data: bytes) -> None:
     ],
 )
 def test_an_image_without_a_tag_means_the_latest(image: str, meant: str) -> None:
-    assert api.tagged(image) == meant
+    assert container_config.tagged(image) == meant
 
 
 def test_a_time_of_never_is_zero() -> None:
-    assert api.seconds_of("0001-01-01T00:00:00Z") == 0.0
-    assert api.seconds_of("1970-01-01T00:00:01.500000001Z") == 1.5
+    assert container_config.seconds_of("0001-01-01T00:00:00Z") == 0.0
+    assert container_config.seconds_of("1970-01-01T00:00:01.500000001Z") == 1.5
 
 
 def test_volumes_are_named_after_the_application_unless_they_have_a_name_of_their_own() -> None:
@@ -230,17 +234,17 @@ def test_volumes_are_named_after_the_application_unless_they_have_a_name_of_thei
 def test_a_service_with_unknown_fields_is_refused() -> None:
     service = Service("web", image="i", unread=(("gpus", b"\x02"), ("zone", b"\xa1a")))
     with pytest.raises(StartRefused, match="the service uses gpus, zone, which needs a newer version"):
-        api.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
+        container_config.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
 
 
 def test_unset_fields_are_left_to_the_image_and_the_engine() -> None:
-    body = api.configuration(StartRequest("x", "app", LABELS, Service("web", image="i"), "0"), (1, 41))
+    body = container_config.configuration(StartRequest("x", "app", LABELS, Service("web", image="i"), "0"), (1, 41))
     assert not {"Cmd", "Entrypoint", "User", "WorkingDir", "StopSignal", "Healthcheck"} & set(body)
     assert not {"Hostname", "Domainname"} & set(body)
     assert not {"Memory", "NanoCpus", "PidsLimit", "ShmSize"} & set(body["HostConfig"])
     assert not {"ExtraHosts", "Dns", "DnsSearch", "DnsOptions"} & set(body["HostConfig"])
     emptied = Service("web", image="i", entrypoint=(), command=())
-    body = api.configuration(StartRequest("x", "app", LABELS, emptied, "0"), (1, 41))
+    body = container_config.configuration(StartRequest("x", "app", LABELS, emptied, "0"), (1, 41))
     assert (body["Entrypoint"], body["Cmd"]) == ([], [])
 
 
@@ -257,7 +261,7 @@ def test_a_container_gets_the_hostname_and_dns_settings_of_its_service(network_m
         dns_search=("example.org",),
         dns_options=("ndots:2",),
     )
-    body = api.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
+    body = container_config.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
     assert (body["Hostname"], body["Domainname"]) == ("web-one", "example.org")
     assert {key: body["HostConfig"][key] for key in ("ExtraHosts", "Dns", "DnsSearch", "DnsOptions")} == {
         "ExtraHosts": ["old:10.0.0.9", "node:host-gateway", "six:::1"],
@@ -285,8 +289,8 @@ def test_a_container_gets_the_engine_options_of_its_service() -> None:
         pid_mode="host",
         ipc_mode="private",
     )
-    plain = api.configuration(StartRequest("x", "app", LABELS, Service("web", image="i"), "0"), (1, 41))
-    body = api.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
+    plain = container_config.configuration(StartRequest("x", "app", LABELS, Service("web", image="i"), "0"), (1, 41))
+    body = container_config.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
     assert body == plain | {"Tty": True, "OpenStdin": True, "HostConfig": body["HostConfig"]}
     assert body["HostConfig"] == plain["HostConfig"] | {
         "LogConfig": {"Type": "", "Config": {"max-size": "1m"}},
@@ -312,16 +316,18 @@ def test_terminal_output_is_passed_through_unchanged(parts: list[bytes]) -> None
 
 
 def test_the_log_of_a_run_begins_between_the_previous_exit_and_the_recorded_start() -> None:
-    def detail(status: str, started: str, finished: str) -> api.Detail:
+    def detail(status: str, started: str, finished: str) -> container_config.Detail:
         state = {"Status": status, "ExitCode": 0, "StartedAt": started, "FinishedAt": finished}
-        read = api.inspected(inspection(State=state))
+        read = container_config.inspected(inspection(State=state))
         assert read is not None
         return read[1]
 
     runs = detail("running", "2026-01-01T00:00:10Z", "2026-01-01T00:00:08Z")
     ended = detail("exited", "2026-01-01T00:00:10Z", "2026-01-01T00:00:12Z").following(runs)
     for known in (runs, ended):
-        assert runs.started_at_s - api.first_line_s(runs.started_at_s, known) == 1.0
-    assert runs.started_at_s - api.first_line_s(runs.started_at_s, None) == pytest.approx(api.STARTING_S)
+        assert runs.started_at_s - container_config.first_line_s(runs.started_at_s, known) == 1.0
+    assert runs.started_at_s - container_config.first_line_s(runs.started_at_s, None) == pytest.approx(
+        container_config.STARTING_S
+    )
     again = detail("running", "2026-01-01T00:00:20Z", "2026-01-01T00:00:12Z").following(ended)
-    assert again.started_at_s - api.first_line_s(again.started_at_s, again) == 4.0
+    assert again.started_at_s - container_config.first_line_s(again.started_at_s, again) == 4.0
