@@ -27,7 +27,7 @@ def fake_compiler(monkeypatch: pytest.MonkeyPatch, *, makes: Path | None = None,
 def test_a_build_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_compiler(monkeypatch)
     build = compiled(tmp_path)
-    assert (build / "gossip" / "swim.py").is_file()
+    assert (build / "gossip/membership/swim.py").is_file()
     monkeypatch.delattr(subprocess, "run")
     assert compiled(tmp_path) == build
     assert list(tmp_path.iterdir()) == [build]

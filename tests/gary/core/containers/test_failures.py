@@ -88,7 +88,8 @@ def test_any_bytes_are_a_stored_failure_or_are_skipped(raw: bytes) -> None:
 
 @given(st.text())
 def test_no_output_can_act_on_a_terminal(text: str) -> None:
-    failure = {"slot": text, "node_name": text, "reason": text, "check_output": text, "lines": [{"line": text}]}
+    failure = {"slot": text, "node_name": text, "reason": text, "check_output": text, "at": 0.0}
+    failure["lines"] = [{"line": text, "stream": text}]
     assert all(shown.text(line).isprintable() for line in shown.lines(failure))
 
 
