@@ -5,7 +5,6 @@
 interface, and ``gossip.testing`` has the contract tests for other implementations.
 """
 
-from gossip.config import PROFILES, SwimConfig
 from gossip.errors import (
     AdvertisementTooLarge,
     BadFrame,
@@ -15,6 +14,7 @@ from gossip.errors import (
     TransportError,
     UnknownTransport,
 )
+from gossip.membership.config import PROFILES, SwimConfig
 from gossip.membership.directory import Advertisement, Directory, Publication
 from gossip.membership.effects import (
     AdvertisementChanged,

@@ -21,10 +21,10 @@ PACKAGES: Final = ("crdt", "gary", "gossip", "simulations")
 MODULES: Final = tuple(
     f"{package}/{module}.py"
     for package, modules in (
-        ("gossip", "config traffic transport"),
+        ("gossip", "traffic transport"),
         ("gossip/membership", "antientropy digest directory dissemination effects local_health joiner layered_dict"),
         ("gossip/membership", "member member_table messages outbox rate_limit probe roll round_trips suspicion"),
-        ("gossip/membership", "swim view"),
+        ("gossip/membership", "config swim view"),
         ("gary/core", "agent clock events gossip node containers/orphans nodes/cluster"),
         ("gary/core", "host/engines messaging/outbox messaging/rpc access/trust/ledger access/trust/state"),
         ("simulations", "clock cluster driver host network releases/agent releases/release"),

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from gary.core.agent import Agent
 from gary.core.commands.doctor.host import FREE_BYTES_LOW
+from gary.core.host.host_checks import StartCanary
 from gary.core.io.directory_requests import InspectDirectories
 from gary.core.io.effects import (
     Alarm,
@@ -64,7 +65,6 @@ from gary.core.io.io_requests import (
     WatchPaths,
 )
 from gary.core.io.project_requests import StopOthers
-from gary.core.nodes.host_checks import StartCanary
 from gary.core.storage.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.daemon.host.host_diagnostics import DIAL_TIMEOUT_S
 from gary.model.errors import StorageFailed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from crdt import CorruptReplica, Replica
@@ -38,6 +38,7 @@ from gary.core.deployments.volumes.retained_records import homes_to_retain
 from gary.core.events import EventLog
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
+from gary.core.host.host_checks import EngineChecks, StorageChecks
 from gary.core.images.manager import ContentManager
 from gary.core.io.effects import Effect, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
@@ -51,7 +52,6 @@ from gary.core.nodes.advertising import Advertising, Settings
 from gary.core.nodes.agent_restart_grace import WAIT_S, AgentRestartGrace
 from gary.core.nodes.cluster import Cluster, NodeChange
 from gary.core.nodes.drain_progress import has_unmoved_replicas
-from gary.core.nodes.host_checks import EngineChecks, StorageChecks
 from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
 from gary.core.storage import stored_records
@@ -68,6 +68,7 @@ from gary.core.volumes.volume_list import Volumes
 from gary.model import formats
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId
+from gary.spec import Service
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write
 from gossip import PROFILES, Advertisement, JoinFailed, Peer, Status, Swim, SwimConfig
 from gossip import Effect as SwimEffect
@@ -178,9 +179,11 @@ class Node:
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )
         self.host_checks = EngineChecks(
-            self.node, self.clock, self.conditions, self.engines, self.questions, self.deployments, self.observe
+            self.clock, self.conditions, self.engines, self.questions, self._promised_services, self.observe
         )
-        self.storage_checks = StorageChecks(self.clock, self.conditions, self.write_queue, self.deployments)
+        self.storage_checks = StorageChecks(
+            self.clock, self.conditions, self.write_queue, lambda: [each.sync for each in self.deployments.values()]
+        )
         self.failures = Failures(
             stored.records[Table.DEPLOYMENT],
             self.clock,
@@ -426,6 +429,10 @@ class Node:
         return self.trust.hold.is_on
 
     # Containers
+
+    def _promised_services(self) -> Iterable[Service]:
+        states = (deployment.state for deployment in self.deployments.values())
+        return filter(None, (state.versions.promised(own) for state in states for own in state.promises_of(self.node)))
 
     def observe(self, *, is_routine: bool = False) -> None:
         """Ask the container engines for a new list of this host's containers."""

@@ -23,7 +23,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final
 
 from gossip.backoff import Backoff
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.digest import BUCKETS, Digest, Fact
 from gossip.membership.directory import Directory, Publication
 from gossip.membership.member import Claim, Incarnation, Member

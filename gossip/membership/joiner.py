@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossip.backoff import Backoff
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.effects import Forgotten, JoinFailed, JoinFailure, TimerKind
 from gossip.membership.member_table import Membership
 from gossip.membership.messages import Join

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 
 
 class LocalHealth:

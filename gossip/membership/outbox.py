@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.dissemination import Broadcasts
 from gossip.membership.effects import CancelTimer, Effect, Send, SetTimer, Timer, TimerKind
 from gossip.membership.messages import Message, VersionRange, encode, frame, frame_head

@@ -31,7 +31,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.digest import Digest
 from gossip.membership.directory import Publication
 from gossip.membership.effects import TimerKind

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.member import Status
 
 _STALE: Final = 4

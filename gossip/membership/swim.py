@@ -23,9 +23,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from gossip.config import SwimConfig
 from gossip.errors import AdvertisementTooLarge, BadFrame, NewsTooLarge
 from gossip.membership.antientropy import AntiEntropy
+from gossip.membership.config import SwimConfig
 from gossip.membership.directory import Advertisement, Publication
 from gossip.membership.effects import Deliver, Effect, Heard, Joined, JoinFailure, MarkDiffers, Timer, TimerKind
 from gossip.membership.joiner import Joiner

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection
 from typing import Final
 
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from gossip.membership.digest import Digest
 from gossip.membership.directory import NEVER, Advertisement, Directory, Publication
 from gossip.membership.effects import (

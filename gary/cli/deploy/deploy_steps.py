@@ -87,7 +87,7 @@ def print_changes(
 
 def print_host_loss(answer: DeployReply, agent: Client | None = None, *, is_verbose: bool = False) -> None:
     """Print what a loss does according to a deploy's plan. With ``agent``, check that against the running services."""
-    from gary.cli.deploy.plan_output import host_loss_lines, without_known_outcomes
+    from gary.cli.status.host_loss_output import host_loss_lines, without_known_outcomes
 
     if agent is not None and any(row["outcome"] == "fails_over" for row in answer.get("host_loss", ())):
         from gary.cli.status.protection import with_present_outcomes

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from gary.cli.application_names import is_application
 from gary.cli.connection.client import SUMMARIES_AT_ONCE
-from gary.cli.deploy.plan_output import address_change
+from gary.cli.status.host_loss_output import address_change
 from gary.cli.status.problems_output import lost_lines, silent_ids
 from gary.core.client.what_if.addresses import AddressOutcome, AddressPrediction, predict_addresses
 from gary.core.client.what_if.prediction import Outcome, Prediction, Remedy, live_nodes, predict, zones

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from gary.core.nodes.host_checks import EngineChecks
+from gary.core.host.host_checks import EngineChecks
 from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.storage.base import Write

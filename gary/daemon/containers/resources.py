@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from gary.core.host.host_checks import StartCanary
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import (
     DiskFacts,
@@ -19,7 +20,6 @@ from gary.core.io.io_requests import (
     UsageSeen,
     VolumesSeen,
 )
-from gary.core.nodes.host_checks import StartCanary
 from gary.daemon.containers.memory_watch import MemoryWatch
 from gary.daemon.host.host_diagnostics import inspect_disk
 from gary.daemon.io_failures import fails_with

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.nodes.host_checks import ENGINE_RESTART_S
+from gary.core.host.host_checks import ENGINE_RESTART_S
 from gary.core.replication.failover.records import Kind
 from gary.core.replication.group import Group
 from gary.model.host_faults import HostFault

@@ -8,8 +8,8 @@ from typing import Any, cast
 import pytest
 
 from gary.core.host.conditions import LASTING_S, MOVES_AT_ONCE
+from gary.core.host.host_checks import HEALTH_DOUBT_S_MAX
 from gary.core.io.effects import StopContainer
-from gary.core.nodes.host_checks import HEALTH_DOUBT_S_MAX
 from gary.model.host_faults import HostFault
 from gary.runtime.base import Health
 from gary.runtime.memory import Behaviour

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.cli.deploy.plan_output import host_loss_lines
+from gary.cli.status.host_loss_output import host_loss_lines
 from gary.core.client.what_if.prediction import predict
 from gary.core.host.host_policy import VOTE_ONLY
 from gary.runtime.memory import Behaviour

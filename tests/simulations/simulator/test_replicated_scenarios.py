@@ -9,7 +9,7 @@ import pytest
 from gary.core.io.effects import Notify
 from gary.spec import Partition
 from gary.storage.base import PutRecord, Table
-from gossip.config import SwimConfig
+from gossip.membership.config import SwimConfig
 from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError

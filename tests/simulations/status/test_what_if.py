@@ -8,8 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from gary.cli.dashboard.spans import spans_by_slot
-from gary.cli.deploy.plan_output import host_loss_lines, warning_lines
+from gary.cli.deploy.plan_output import warning_lines
 from gary.cli.setup.uninstalling import protection_warnings
+from gary.cli.status.host_loss_output import host_loss_lines
 from gary.cli.status.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
 from gary.cli.status.what_if_facts import cluster_facts
 from gary.cli.status.what_if_output import loss_page, losses_table

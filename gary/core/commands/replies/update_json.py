@@ -9,8 +9,8 @@ from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.memory_waits import RoomOf
+from gary.core.deployments.updates.automatic_rollback import due_rollback
 from gary.core.deployments.updates.choose_settings import plan, reason_to_stop_first
-from gary.core.deployments.updates.rollbacks import due_rollback
 from gary.core.deployments.updates.start_first import lack_of_memory
 from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.deployments.updates.update_verdict import failed_updates, is_halted

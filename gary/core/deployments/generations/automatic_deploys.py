@@ -17,7 +17,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.updates.rollbacks import rollback_plan
+from gary.core.deployments.updates.automatic_rollback import rollback_plan
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
 from gary.core.storage import stored_records
 from gary.model.identity import DeploymentId, Generation, rendezvous

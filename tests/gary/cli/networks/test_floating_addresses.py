@@ -13,11 +13,12 @@ from gary.cli.dashboard import losses
 from gary.cli.dashboard.application import application_page
 from gary.cli.dashboard.elements import Element
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
-from gary.cli.deploy.plan_output import change_lines, host_loss_lines
+from gary.cli.deploy.plan_output import change_lines
 from gary.cli.deploy.progress_output import address_lines
 from gary.cli.exit_codes import NotConverged
 from gary.cli.networks.endpoints_output import endpoints_table
 from gary.cli.nodes.nodes_output import nodes_table
+from gary.cli.status.host_loss_output import host_loss_lines
 from gary.cli.status.ps_output import ps_table
 from gary.cli.status.status_output import status_page
 from gary.cli.status.what_if_facts import cluster_facts

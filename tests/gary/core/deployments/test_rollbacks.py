@@ -13,7 +13,7 @@ from gary.core.commands.replies.update_json import updates, warnings
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import ROLLBACKS_KEPT
-from gary.core.deployments.updates.rollbacks import rollback_plan
+from gary.core.deployments.updates.automatic_rollback import rollback_plan
 from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.model.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update

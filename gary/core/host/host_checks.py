@@ -10,10 +10,10 @@ Nothing here runs while the host works. The periodic checks are in ``gary.daemon
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from gary.core.clock import Clock, DelayedCall
 from gary.core.host.conditions import Conditions
@@ -22,12 +22,8 @@ from gary.core.io.base import IoRequest
 from gary.core.io.io_requests import IoRequests
 from gary.core.storage.write_queue import WriteQueue
 from gary.model.host_faults import HostFault
-from gary.model.identity import DeploymentId, NodeId
 from gary.runtime.base import Container, Health
-from gary.spec import RuntimeName
-
-if TYPE_CHECKING:
-    from gary.core.deployments.deployment import Deployment
+from gary.spec import RuntimeName, Service
 
 ENGINE_RESTART_S = 15.0
 """An engine that is down for less time is taken to be restarting."""
@@ -54,20 +50,18 @@ class EngineChecks:
 
     def __init__(
         self,
-        node: NodeId,
         clock: Clock,
         conditions: Conditions,
         engines: Engines,
         questions: IoRequests,
-        deployments: Mapping[DeploymentId, Deployment],
+        promised: Callable[[], Iterable[Service]],
         observe: Callable[[], None],
     ) -> None:
-        self._node = node
         self._clock = clock
         self._conditions = conditions
         self._engines = engines
         self._questions = questions
-        self._deployments = deployments
+        self._promised = promised
         self._observe = observe
         self._waiting: list[Callable[[], None]] = []
         self._checked_at = self._started_at = self._health_counts_from = -math.inf
@@ -91,11 +85,7 @@ class EngineChecks:
             self._conditions.report(HostFault.ENGINE_NOT_RESPONDING, error, runtime)
 
     def _is_needed(self, runtime: str) -> bool:
-        states = (deployment.state for deployment in self._deployments.values())
-        services = filter(
-            None, (state.versions.promised(own) for state in states for own in state.promises_of(self._node))
-        )
-        return self._engines.is_expected(runtime) or runtime in map(self._engines.runtime_for, services)
+        return self._engines.is_expected(runtime) or runtime in map(self._engines.runtime_for, self._promised())
 
     def check_start(self, done: Callable[[], None] = lambda: None) -> None:
         """Bring ``CANNOT_START_CONTAINERS`` up to date, then call ``done``."""
@@ -173,6 +163,18 @@ class EngineChecks:
             self._observe()
 
 
+class SyncedDocument(Protocol):
+    """What the checks need of a deployment's ``DocumentSync``."""
+
+    @property
+    def failure(self) -> str: ...
+
+    @property
+    def is_confirmed(self) -> bool: ...
+
+    def compare(self, now: float) -> None: ...
+
+
 class StorageChecks:
     """Reports ``STATE_UNWRITABLE`` while writes fail, and afterwards until peers have the delayed changes.
 
@@ -180,12 +182,12 @@ class StorageChecks:
     """
 
     def __init__(
-        self, clock: Clock, conditions: Conditions, queue: WriteQueue, deployments: Mapping[DeploymentId, Deployment]
+        self, clock: Clock, conditions: Conditions, queue: WriteQueue, documents: Callable[[], list[SyncedDocument]]
     ) -> None:
         self._clock = clock
         self._conditions = conditions
         self._queue = queue
-        self._deployments = deployments
+        self._documents = documents
         self._next_check = DelayedCall(clock, WRITE_CHECK_S, self._check)
         self._hang = ""
         self._resyncs_left = 0
@@ -200,7 +202,7 @@ class StorageChecks:
             self._next_check.schedule()
 
     def _check(self) -> None:
-        documents = [deployment.sync for deployment in self._deployments.values()]
+        documents = self._documents()
         if error := self._hang or self._queue.failure or next((each.failure for each in documents if each.failure), ""):
             self._resyncs_left = RESYNC_CHECKS_MAX
         elif self._resyncs_left and (behind := [each for each in documents if not each.is_confirmed]):
