@@ -6,7 +6,7 @@ from functools import cached_property
 
 from gary.network.base import NetworkSettings, Wanted
 from gary.network.checks import checked
-from gary.network.dns.resolver import Table
+from gary.network.dns.base import Table
 from gary.network.dns.supervisor import table
 from gary.network.firewall.load_balancing_and_isolation import ruleset
 from gary.network.firewall.local_detour import detour_rules

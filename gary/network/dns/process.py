@@ -17,9 +17,10 @@ import sys
 from collections.abc import Generator
 from time import monotonic
 
+from gary.network.dns.base import COUNTERS
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive, within
 from gary.network.dns.resolver import Names
-from gary.network.dns.server import COUNTERS, Server
+from gary.network.dns.server import Server
 from gary.system.memory_protection import lock_memory
 
 PROCESS_NAME = "gary-dns"

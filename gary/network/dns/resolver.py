@@ -7,19 +7,11 @@ addresses. An AAAA query gets an empty response rather than NXDOMAIN, which some
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from socket import AF_INET, inet_pton
 
+from gary.network.dns.base import Addresses, ClientRow, NetworkRow, Table
 from gary.network.dns.wire_format import ANY, NOERROR, NXDOMAIN, PTR, REFUSED, A, BadQuery, Query, encode_name, record
-
-Addresses = Mapping[str, Sequence[str]]
-"""Maps DNS names to their IP addresses."""
-ClientRow = tuple[Addresses, Sequence[str], Sequence[str], bool]
-"""The DNS settings of one container: the fields of ``Client`` after its address."""
-NetworkRow = tuple[str, str, str, bool, Addresses, Mapping[str, str], Mapping[str, ClientRow]]
-"""The DNS data of one ``PrivateNetwork``: its id, bridge, addresses, is_internal, names, hosts and clients."""
-Table = tuple[str, list[NetworkRow]]
-"""The DNS server's data: the search domain and the networks. It has only built-in types, so ``marshal`` can send it."""
 
 _TTL_S = 1
 """How long clients may cache an answer. It is short because replicas move."""

@@ -6,15 +6,13 @@ import socket
 from collections.abc import Callable, Generator
 from functools import partial
 
+from gary.network.dns.base import PORT
 from gary.network.dns.container_sockets import ContainerSockets
 from gary.network.dns.forwarder import forward
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive_message, send_message, within
 from gary.network.dns.resolver import Names
 from gary.network.dns.wire_format import QUERY_SIZE_BYTES_MAX, SERVFAIL, BadQuery, Query
 
-PORT = 53
-COUNTERS = ("answered", "forwarded", "failed", "refused", "dropped")
-"""The names of the DNS query counters. Servers of different versions share them by position, so add new ones last."""
 CLIENT_LOAD_MAX = 1024
 """How many forwarded queries one client may have in flight. Docker has the same limit."""
 CONNECTION_LOAD = 4

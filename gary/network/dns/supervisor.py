@@ -13,8 +13,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork, bridge, router_of
-from gary.network.dns.resolver import NetworkRow, Table
-from gary.network.dns.server import COUNTERS, PORT
+from gary.network.dns.base import COUNTERS, PORT, NetworkRow, Table
 from gary.network.namespace import Namespace
 from gary.system.child_processes import ServerSupervisor, connect_to
 
