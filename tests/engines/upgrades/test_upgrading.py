@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
 import time
 import uuid
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -79,6 +81,18 @@ SHOP: dict[str, Any] = {
     },
     "volumes": {"orders": {}},
 }
+PROXY = {
+    "name": "edge",
+    "services": {
+        "proxy": {
+            "image": SERVERS,
+            "command": ["sleep", "infinity"],
+            "stop_signal": "SIGKILL",
+            "deploy": {"mode": "global"},
+            "x-gary": {"docker_socket": "cluster"},
+        }
+    },
+}
 SHOP_SLOTS = sorted(["database/1", *slots(3, "site"), *slots(6, "worker")])
 
 
@@ -96,8 +110,13 @@ def test_the_previous_release_is_upgraded_node_by_node_and_back_and_no_request_f
     everyone, shop = run_shop(hosts, former, is_replicated=True)
     first, second, third = everyone
 
+    hosts.deploy(first, PROXY)
+
     def change(host: Host, release: Release) -> None:
+        old = helper_processes(host)
+        assert sorted(old.values()) == ["cluster_socket", "dns"]
         restart(host, release)
+        hosts.eventually(lambda: not old.keys() & helper_processes(host), SETTLED_WITHIN_S, "the old helpers are gone")
         eventually_settled(hosts, everyone, shop)
         eventually_copied(hosts, everyone)
 
@@ -199,6 +218,16 @@ def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(h
     hosts.eventually(lambda: ask_redis(database, "GET last") == "write", SETTLED_WITHIN_S, "the last write is there")
     ask_redis(database, "INCR count")  # The failover must keep that.
     check_that_it_works(hosts, everyone, is_replicated=is_replicated)
+
+
+def helper_processes(host: Host) -> dict[int, str]:
+    """Return the kind of each server process that outlives the host's agent, by its ID."""
+    found = {}
+    for pid in host.machine.all_processes():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if match := re.search(r"\0gary\.[\w.]*?(\w+)\.process\0", Path(f"/proc/{pid}/cmdline").read_text()):
+                found[pid] = match[1]
+    return found
 
 
 def check_that_it_works(hosts: Cluster, everyone: Sequence[Host], *, is_replicated: bool) -> None:
