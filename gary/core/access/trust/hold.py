@@ -37,6 +37,7 @@ class Hold:
         self._present_at_s = present_at_s or here.standing.tls.made_s
         self._connected_at = math.inf
         self._rejected_at: dict[str, float] = {}
+        self._first_rejected_at = -math.inf
         self._ending = DelayedCall(here.clock, CATCH_UP_S, self._end_if_accepted)
 
     @property
@@ -45,6 +46,8 @@ class Hold:
 
     def rejected_by(self, address: str) -> None:
         here = self._node
+        if not self._rejected_at:
+            self._first_rejected_at = here.clock.now
         self._rejected_at[address] = here.clock.now
         was_cut_off = len(self._rejected_at) > 1 and here.clock.now > self._connected_at + ABSENCE_S
         if not self.is_on and (self._was_down or was_cut_off) and not self._is_accepted():
@@ -53,12 +56,17 @@ class Hold:
             )
 
     def _is_accepted(self) -> bool:
-        """Hosts that return together accept each other, so they must outnumber those that reject them."""
+        """Hosts that return together accept each other, so they must outnumber those that reject them.
+
+        Gossip contacts only a few stored peers at a time. So at first, one that has not answered counts as rejecting.
+        """
         here = self._node
         if here.cluster.is_isolated:
             return False
         live = {member.address for member in here.swim.members() if member.status.live}
         recent = {address for address, at in self._rejected_at.items() if here.clock.now < at + REJECTION_S}
+        if recent - live and here.clock.now < self._first_rejected_at + REJECTION_S:
+            recent.update(here.enrolment.addresses)
         return len(live) > len(recent - live)
 
     def end_soon_if_accepted(self) -> None:
