@@ -56,6 +56,7 @@ def test_a_redis_that_will_save_beside_its_volume_is_not_taken_over(service):
         (replace(REDIS, command=("redis-server", "--save", "")), [], ()),
         (replace(REDIS, command=("redis-cli", "monitor")), [], ()),
         (REDIS, [], (OtherMount("/data", volume="a" * 64),)),
+        (replace(REDIS, command=("redis-server", "--dir", "/db")), [], (OtherMount("/db", volume="a" * 64),)),
         (SERVER, ["/app/uploads/a.png"], ()),
     ],
 )

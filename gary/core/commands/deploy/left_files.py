@@ -85,8 +85,8 @@ def _unsaved_redis(container: OtherContainer, service: Service) -> tuple[Databas
     directory = posixpath.normpath(posixpath.join(service.working_dir or "/data", flags.get("--dir", "")))
     # A config file or the image may name any directory.
     is_known = "--dir" in flags or (bool(service.working_dir) and not any(word.endswith(".conf") for word in words))
-    targets = (mount.target for mount in container.mounts if mount.is_writable and mount.target not in words)
-    has_mount = any(not is_known or is_within(directory, target) for target in targets)
+    targets = (mount.target for mount in container.mounts if mount.is_writable)
+    has_mount = any(is_within(directory, target) if is_known else target not in words for target in targets)
     return (Database("Redis", directory),) if container.is_running and saves and not has_mount else ()
 
 
