@@ -81,6 +81,8 @@ class MoveMethod(TypedDict):
     kind: NotRequired[str]
     kept: NotRequired[str | None]
     has_copy: NotRequired[bool]
+    backup_directory: NotRequired[str]
+    """The repository, if it is a directory. Only the reply to ``gary move`` has it."""
 
 
 class MoveRow(OperationState, MoveMethod):

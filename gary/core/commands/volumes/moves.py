@@ -17,6 +17,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.handovers import begin_handover, cancel_handover, handover_rows, replicated_group
 from gary.core.commands.replication.survey import survey
 from gary.core.commands.volumes.move_json import move_row
+from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
@@ -32,6 +33,7 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.spec import Mode
+from gary.spec.repositories import Backend, backend_of
 from gary.transfer.base import Ticket
 
 if TYPE_CHECKING:
@@ -74,7 +76,10 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
     if to and to not in here.cluster.alive:
         raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {names(to)} is down", "choose another node")
     arguments = {"slot": slot, "to": to, "dry_run": command.has_flag("dry_run")}
-    return await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments)
+    begun, backup = await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments), backup_of(state)
+    if "size_bytes" in begun and backup is not None and backend_of(backup.repository) is Backend.DIRECTORY:
+        begun["backup_directory"] = backup.repository
+    return begun
 
 
 async def cancel(here: CommandedNode, command: Command, deployment: Deployment) -> MoveRow:
