@@ -167,7 +167,8 @@ def test_a_home_sends_only_a_few_first_copies_at_once():
         cluster.kill(host)
     cluster.run(20.0)
     for number in range(5):
-        cluster.deploy(home, database(Partition.HOLD, replace(SELDOM, copies=1), name=f"app{number}"))
+        spec = database(Partition.HOLD, replace(SELDOM, copies=1), name=f"app{number}")
+        assert not cluster.deploy(home, spec, new_data=True).error
     for host in others:
         cluster.run(30.0)
         cluster.start(host)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import REMOVED, SPECS, Place
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.adjustments import MERGE
 from gary.core.deployments.node_interface import MemberNode
 from gary.model.identity import Generation
 
@@ -19,6 +20,7 @@ class DeployNotices:
         self._effective = state.effective
         self._were_all_alive = True
         """Whether all members were up when this node learned of the current generation."""
+        self._adjusted = _adjusted(state)
         self._clock_compared: Generation | None = None
 
     def consider(self, document: Document) -> None:
@@ -43,6 +45,7 @@ class DeployNotices:
         state, after = document.state, document.state.effective
         were_all_alive = self._were_all_alive
         self._were_all_alive = all(node in self._node.cluster.alive for node in state.holders)
+        own, self._adjusted = self._adjusted, _adjusted(state)
         if before is None or before.author != self._node.node:
             return
         if any(rollback.origin.order <= before.order for rollback in state.updates.rolled_back.values()):
@@ -52,6 +55,13 @@ class DeployNotices:
             is_reported = document.is_second_hand(before.instance)
             was_known = were_all_alive if is_reported else _knew(document, (REMOVED, before.instance), before)
             message = f"generation {number} was discarded: a node that had not received it yet removed the deployment"
+        elif after in state.history and state.history[after].cause.action == MERGE:
+            was_known = all(self._adjusted.get(setting, value) == value for setting, value in own.items())
+            was_known = was_known and _knew(document, (SPECS, str(after)), before)
+            message = (
+                f"generation {number} was superseded by generation {state.number(after)}, "
+                "with the changes of a node that had not received it yet"
+            )
         else:
             was_known = _knew(document, (SPECS, str(after)), before)
             by = self._node.cluster.display_name(after.author)
@@ -61,6 +71,13 @@ class DeployNotices:
             )
         if not was_known:
             self._node.events.tell("superseded", message, deployment=state.name)
+
+
+def _adjusted(state: State) -> dict[tuple[str, str], str | None]:
+    """Return what the command or merge of the current generation has set."""
+    return {
+        (each.service, each.setting): each.value for each in state.adjustments if each.generation == state.effective
+    }
 
 
 def _knew(document: Document, later: Place, generation: Generation) -> bool:
