@@ -25,6 +25,7 @@ from gary.compose.networks import (
     with_ingress_networks,
 )
 from gary.compose.pre_start import with_pre_start_jobs
+from gary.compose.proxies import with_proxies
 from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
 from gary.compose.redaction import FileValue
@@ -325,6 +326,7 @@ def _services(
         hint = "Enable one of their profiles with --profile" if left_out else "Add at least one service"
         raise InvalidValue(entries["services"].place, "no service to deploy", hint)
     _check_ingress(found, written, context.problems)
+    found = with_proxies(found, written, context.names.networks, context.declarations, context.problems)
     return with_dependencies(found, written, left_out, context.problems), builds
 
 

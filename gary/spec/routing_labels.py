@@ -54,8 +54,8 @@ def label_remarks(spec: Spec, has_proxy: Mapping[str, bool]) -> tuple[list[str],
             )
         elif labelled:
             warnings.append(
-                f"no proxy in the shared network {name!r} sees the routing labels of {labelled} on other hosts; add "
-                "'x-gary: {docker_socket: cluster}' to the proxy, and every host of that network will store them"
+                f"no proxy in the shared network {name!r} sees the routing labels of {labelled} on other hosts; deploy "
+                "one without 'docker_socket: engine', and every host of that network will store them"
             )
     return notes, warnings
 

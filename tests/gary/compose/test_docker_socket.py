@@ -15,9 +15,9 @@ SOCKET = "/var/run/docker.sock:/var/run/docker.sock:ro"
 CLUSTER = {"x-gary": {"docker_socket": "cluster"}}
 
 
-def parse(service, name="app", warnings=None):
-    text = json.dumps({"name": "edge", "services": {name: {"image": "img", **service}}})
-    return load(None, {}, text=text, warn=([] if warnings is None else warnings).append)
+def parse(service):
+    text = json.dumps({"name": "edge", "services": {"app": {"image": "img", **service}}})
+    return load(None, {}, text=text)
 
 
 @pytest.mark.parametrize(
@@ -49,23 +49,6 @@ def test_the_cluster_socket_replaces_the_engines_so_the_service_uses_nothing_of_
 def test_a_setting_that_cannot_work_is_rejected(service, message):
     with pytest.raises(ComposeErrors, match=message):
         parse(service)
-
-
-@pytest.mark.parametrize(
-    ("name", "service", "is_warned"),
-    [
-        ("proxy", {}, True),
-        ("front", {"image": "traefik:v3"}, True),
-        ("front", {"command": "--providers.swarm"}, True),
-        ("proxy", {"x-gary": {"docker_socket": "engine"}}, False),
-        ("portainer", {}, False),
-    ],
-)
-def test_only_a_proxy_with_the_engines_socket_gets_a_warning_and_keeps_that_socket(name, service, is_warned):
-    warnings = []
-    (parsed,) = parse({"volumes": [SOCKET], **service}, name, warnings).services
-    assert ["only the containers of its own host" in str(each) for each in warnings] == [True] * is_warned
-    assert (parsed.docker_socket, host_use(parsed).paths) == ("", ("/var/run/docker.sock",))
 
 
 def test_a_prefix_discloses_more_labels_and_replaces_no_container():
