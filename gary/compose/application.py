@@ -15,6 +15,7 @@ from gary.compose.builds import Build, in_build_order, read_build
 from gary.compose.dependencies import with_dependencies
 from gary.compose.domains import with_domains
 from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place, Problems, WarnAt, problem
+from gary.compose.fixed_addresses import check_fixed_addresses
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, with_normalized_names, with_original_name_alias
@@ -213,6 +214,7 @@ def _application(
     declarations = read_declarations(entries, directory, assembly.variables, problems)
     context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
+    check_fixed_addresses(services, networks, tree, problems)
     routed, networks = with_domains(services, networks, entries_under(tree, "services"), problems)
     services = with_replication(_with_claim_commands(routed), entries_under(tree, "services"), gary, problems)
     used = {source for service in services for source in service.same_everywhere}

@@ -11,7 +11,7 @@ from gary.compose import keys
 from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.mounts import table_of
 from gary.compose.readers import is_null, items, one_of, parsed, text
-from gary.compose.tree import Entry, Node, Table
+from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag
 from gary.spec import Condition, Dependency, RestartCondition, RestartPolicy, Service, SpecError, fingerprint
 
@@ -34,6 +34,8 @@ def with_dependencies(
     written = {
         name: list(_existing_dependencies(_read(entries[name], problems), found, left_out, problems)) for name in found
     }
+    for name, links in written.items():
+        links += _implied(entries[name], found.keys() - {name, *(link.dependency.service for link in links)})
     for link in (
         link for links in written.values() for link in links if link.dependency.condition is Condition.COMPLETED
     ):
@@ -63,6 +65,17 @@ def _read(service: Entry, problems: Problems) -> list[_ParsedDependency]:
         return [_long(name, dependency, problems) for name, dependency in entry.value.entries.items()]
     read = (problems.read(_short, item, None) for item in problems.read(items, entry.value, ()))
     return [dependency for dependency in read if dependency is not None]
+
+
+def _implied(service: Entry, others: Collection[str]) -> list[_ParsedDependency]:
+    """Return the dependencies on ``others`` that Compose derives from ``links`` and ``volumes_from``."""
+    found: dict[str, _ParsedDependency] = {}
+    for key in ("links", "volumes_from"):
+        listed = under(service.value, key)
+        for item in listed.items if isinstance(listed, Items) else ():
+            if isinstance(item, Text) and (name := item.text.partition(":")[0]) in others:
+                found.setdefault(name, _ParsedDependency(Dependency(name), item.place, restarts=key == "links"))
+    return list(found.values())
 
 
 def _short(node: Node) -> _ParsedDependency:

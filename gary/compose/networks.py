@@ -40,6 +40,9 @@ _REFUSED_DRIVERS: Final = {
     "host": ("it uses the host's own network", _BUILT_IN_NETWORKS["host"]),
 }
 _IPV4_ONLY: Final = "IPv6 settings are ignored: private networks are IPv4 only"
+_IPV6_HINT: Final = (
+    "Remove the key; published ports still accept IPv6 clients. To connect over IPv6, use network_mode: host"
+)
 _POOL_KEYS_WITHOUT_EFFECT: Final = {
     "gateway": "each node gets a part of the subnet and its own gateway",
     "ip_range": "containers get addresses from the whole subnet",
@@ -51,7 +54,7 @@ _OPTIONS: Final[Mapping[str, str]] = {
     "com.docker.network.bridge.default_bridge": "",
     "com.docker.network.bridge.gateway_mode_ipv6": "",
     "com.docker.network.driver.mtu": "",
-    "com.docker.network.enable_ipv6": "",
+    "com.docker.network.enable_ipv6": "false",
     "com.docker.network.host_ipv6": "",
     "com.docker.network.driver.overlay.vxlanid_list": "",
     "com.docker.network.bridge.enable_icc": "true",
@@ -62,12 +65,13 @@ _OPTIONS: Final[Mapping[str, str]] = {
 }
 """Driver options that are safe to ignore, each with the only accepted value. Empty accepts any value.
 
-Other values restrict access, so ignoring them would be unsafe and they are errors.
+Other values change what the containers can reach, so they are errors.
 """
 _DOCKER_OPTION: Final = "com.docker.network."
 """The prefix of the options that Docker's own drivers act on. They ignore any other."""
 _ISOLATION_HINT: Final = "Set internal: true to block traffic to the outside; containers can still reach their host"
 _OPTION_HINTS: Final = {
+    "com.docker.network.enable_ipv6": _IPV6_HINT,
     "com.docker.network.bridge.gateway_mode_ipv4": _ISOLATION_HINT,
     "com.docker.network.bridge.inhibit_ipv4": _ISOLATION_HINT,
     "com.docker.network.bridge.enable_icc": "Put services that must not reach each other into separate networks",
@@ -127,7 +131,8 @@ def _network(name: str, node: Node, problems: Problems, warn: WarnAt) -> Network
         reason = "IPv4 cannot be disabled: containers in a private network reach each other over IPv4"
         problems.add(entries["enable_ipv4"].value.place, reason, "Remove the key")
     if "enable_ipv6" in entries and problems.read(parsed(flag), entries["enable_ipv6"].value, False):
-        warn(entries["enable_ipv6"].place, _IPV4_ONLY)
+        reason = "IPv6 cannot be enabled: private networks are IPv4 only"
+        problems.add(entries["enable_ipv6"].value.place, reason, _IPV6_HINT)
     if "attachable" in entries:
         problems.read(parsed(flag), entries["attachable"].value, False)
     if "labels" in entries:

@@ -41,7 +41,6 @@ def test_two_names_that_normalize_to_the_same_name_are_an_error() -> None:
     [
         "driver: weave",
         "driver_opts: {colour: red}",
-        "enable_ipv6: true",
         "ipam: {options: {a: b}}",
         "ipam: {config: [{subnet: 'fd00::/64'}]}",
         "ipam: {config: [{gateway: 10.0.0.1}]}",
