@@ -4,6 +4,7 @@ from typing import NotRequired, TypedDict, final
 
 from gary.protocol.replies.common import Fields
 from gary.protocol.replies.images import MovedTag, PinnedImage
+from gary.protocol.replies.uploads import LeftEdits
 
 
 class ChangeRow(TypedDict):
@@ -74,6 +75,9 @@ class DeployDetails(TypedDict, total=False):
     # The relative bind mounts that need no upload
     seeds_needless: list[str]
     host_paths: list[str]
+    # The writable relative bind mounts whose edits some host may not get, and those whose edits this deploy sends
+    kept_mounts: list[str]
+    updated_mounts: list[str]
     # If the command can change how data is replicated
     host_loss: list[HostLossRow]
     address_changes: list[str]
@@ -85,6 +89,7 @@ class DeployDetails(TypedDict, total=False):
     waits_for: list[str]
     needs: list[str]
     # Added by the client
+    left_edits: list[LeftEdits]
     images: list[PinnedImage]
     moved_tags: list[MovedTag]
     has_large_files: bool
