@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 from ipaddress import IPv4Address
 from typing import Any, Final
 
-from gary.network.base import bridge, default_host_name, gateway_of, router_of
+from gary.network.base import bridge, default_host_name, gateway_of, network_at, router_of
 from gary.runtime.base import Attachment
 
 LABEL_NETWORK: Final = "gary.network"
@@ -54,6 +54,11 @@ def endpoint(attachment: Attachment) -> dict[str, Any]:
 def joined(container: Mapping[str, Any]) -> Collection[str]:
     """Return the names of the networks that a listed or inspected container is connected to."""
     return ((container.get("NetworkSettings") or {}).get("Networks") or {}).keys()
+
+
+def private_ids(container: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the sorted IDs of the private networks that a listed or inspected container is connected to."""
+    return tuple(sorted(filter(None, map(network_at, joined(container)))))
 
 
 def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[str]) -> None:

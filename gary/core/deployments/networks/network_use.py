@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -45,6 +46,13 @@ class NetworkUse:
         """The networks that this application shares with others, each as defined in the latest spec that is in use."""
         found = {network.name: network for spec in self.specs for network in spec.networks if network.external_name}
         return tuple(found.values())
+
+    @cached_property
+    def connected_services(self) -> frozenset[str]:
+        """The services of the latest spec that share a network with another of its services."""
+        services = [each for spec in self.specs[-1:] for each in spec.services]
+        users = Counter(network for service in services for network in networks_of(service))
+        return frozenset(each.name for each in services if any(users[network] > 1 for network in networks_of(each)))
 
     @cached_property
     def has_proxy(self) -> bool:
