@@ -546,7 +546,8 @@ _CONDITIONS: Final = {str(condition): condition for condition in RestartConditio
 
 
 def _restart(entries: Entries, deploy: Entries, service_context: ServiceContext) -> RestartPolicy:
-    policy, problems = RestartPolicy(), service_context.problems
+    """Without a policy, only a program that has finished stays down. A ``condition`` defaults to ``any``."""
+    policy, problems = RestartPolicy(RestartCondition.ON_FAILURE), service_context.problems
     if "restart_policy" in deploy:
         readers: dict[str, tuple[str, Reader]] = {
             "condition": ("condition", lambda node: _CONDITIONS[one_of(*_CONDITIONS)(node)]),

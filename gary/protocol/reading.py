@@ -34,8 +34,8 @@ _BOUNDED: Mapping[object, Read] = {
 def read(kind: type[T], value: object, path: str = "", *, bounded: bool = False, decoders: Decoders | None = None) -> T:
     """Return ``value`` as ``kind``, without the fields that a later version may have added. Raises ``SpecError``.
 
-    A field may be missing if it is ``NotRequired`` or has a default. With ``bounded``, none may be missing, and texts,
-    numbers and lists have the limits of a spec. ``path`` names ``value`` in errors.
+    A field may be missing if it is ``NotRequired`` or has a default. With ``bounded``, only such a flag may be
+    missing, and texts, numbers and lists have the limits of a spec. ``path`` names ``value`` in errors.
     """
     found: T = _Reader(bounded, decoders or {}).read(kind, value, path)
     return found
@@ -96,7 +96,7 @@ class _Reader:
         for name, (part, is_required) in _fields_of(kind).items():
             if name in entries:
                 found[name] = self.read(part, entries[name], join(path, name))
-            elif is_required or self.is_bounded:
+            elif is_required or (self.is_bounded and part is not bool):
                 raise SpecError(join(path, name), "this required key is missing")
         return kind(**found)
 

@@ -128,6 +128,7 @@ class Container:
     - ``hostname``: the hostname inside the container, or empty if it has none of its own.
     - ``is_stopped_by_hand``: it has exited because a client asked the running engine to stop it, as ``docker stop``
       does. A runtime may forget that, or never know it.
+    - ``has_exited_by_itself``: the engine has seen it exit, and had not signalled it. A runtime may forget that too.
     - ``command``: its program and arguments, if they are known.
     """
 
@@ -149,6 +150,7 @@ class Container:
     is_stopped_by_hand: bool = False
     command: tuple[str, ...] = field(default=(), repr=False)
     has_helper_volume: bool = False
+    has_exited_by_itself: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -373,8 +375,9 @@ class ContainerRuntime(Protocol):
         """Ensure that the container ``request.name`` runs, and return its state.
 
         An existing container of the same deployment, slot and node is reused if its generation or its fingerprint
-        matches, and is started if it is stopped. It is replaced if neither matches, or if it cannot be started. The
-        container of a one-off slot (``identity.is_one_off``) has been created before, and must not be replaced.
+        matches, and is started if it is stopped. It is replaced if neither matches. If it has run before and cannot
+        be started, it is kept with its files, unless the engine has lost a part of it. The container of a one-off slot
+        (``identity.is_one_off``) has been created before, and must not be replaced.
 
         Raises ``ImageMissing`` (the image is absent and cannot be pulled), ``NameTaken`` (a container of another
         deployment, slot or node has the name, and is left untouched), ``PortTaken``, ``StartRefused`` (with the

@@ -138,7 +138,8 @@ class MemoryEngine:
         for record in self._records.values():
             if self._state_at(record, now).state is ContainerState.RUNNING:
                 self._end(record, now, None, "the host was switched off")
-            record.container = replace(record.container, is_stopped_by_hand=False)
+            ended = self._state_at(record, now)
+            record.container = replace(ended, is_stopped_by_hand=False, has_exited_by_itself=False)
         self._changed()
 
     def crash(self, container_id: str, now: float, exit_code: int = 1) -> None:
@@ -330,11 +331,11 @@ class MemoryEngine:
 
     def _run(self, record: _Record, now: float) -> Container:
         try:
-            if self.start_error:
-                raise StartRefused(self.start_error)
+            if refusal := self.start_error or self._behaviours.get(record.service.image, Behaviour()).refusal:
+                raise StartRefused(refusal)
             ports = self._published(record.service, now)
-        except (PortTaken, StartRefused) as error:
-            if not isinstance(error, PortTaken) or record.container.state is ContainerState.CREATED:
+        except (PortTaken, StartRefused):
+            if record.container.state is ContainerState.CREATED:
                 del self._records[record.container.id]
             raise
         record.health = None
@@ -395,6 +396,7 @@ class MemoryEngine:
                 exit_code=behaviour.exit_code,
                 finished_at_s=ended,
                 is_paused=False,
+                has_exited_by_itself=True,
             )
         if self.start_error and record.is_checked:
             return replace(container, health=Health.UNHEALTHY)

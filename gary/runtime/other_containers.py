@@ -50,6 +50,8 @@ class OtherContainer:
     - ``directory``: the one in which Compose has run.
     - ``deployment``: its ID, if the container is Gary's.
     - ``starts_at_boot``: the engine starts it after a reboot, even if it was stopped.
+    - ``has_succeeded``: it has exited with 0, and the engine remembers no request to stop it.
+    - ``has_exited_by_itself``: the engine remembers that exit, and had not signalled it.
     """
 
     id: str
@@ -66,6 +68,8 @@ class OtherContainer:
     is_running: bool = False
     starts_at_boot: bool = False
     mounts: tuple[OtherMount, ...] = ()
+    has_succeeded: bool = False
+    has_exited_by_itself: bool = False
 
     @property
     def may_run(self) -> bool:
@@ -163,6 +167,7 @@ def parse_container(inspected: Mapping[str, Any]) -> OtherContainer:
         is_running=bool(state.get("Running") or state.get("Restarting")),
         starts_at_boot=restart == "always" or (restart == "on-failure" and bool(state.get("ExitCode"))),
         mounts=parse_mounts(inspected),
+        has_succeeded=state.get("Status") == "exited" and state.get("ExitCode") == 0,
     )
 
 

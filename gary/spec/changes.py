@@ -23,6 +23,8 @@ from gary.spec.model import (
     Network,
     Port,
     Resources,
+    RestartCondition,
+    RestartPolicy,
     Service,
     Spec,
     SpecError,
@@ -230,6 +232,11 @@ _TITLES: Final[Mapping[str, str]] = {
     "pull_policy": "pull policy",
     "healthcheck_defaults": "health check of new containers",
 }
+_CONDITIONS: Final = {
+    RestartCondition.NONE: "no",
+    RestartCondition.ON_FAILURE: "on-failure",
+    RestartCondition.ANY: "always",
+}
 _UPLOAD_CHANGED: Final = "file upload method changed"
 _ACCESS_CHANGED: Final = "access to a secret changed, but not its value"
 _UNQUOTED: Final = frozenset(
@@ -266,6 +273,8 @@ def _difference(field: str, old: Any, new: Any) -> str:
         return (
             f"rules of time zone {new.name} changed" if old.name == new.name else f"time zone {old.name} -> {new.name}"
         )
+    if isinstance(old, RestartPolicy) and isinstance(new, RestartPolicy) and old.condition is not new.condition:
+        return f"{title} {_CONDITIONS[old.condition]} -> {_CONDITIONS[new.condition]}"
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
     if field == "files":

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
+from gary.spec.fingerprints import fingerprint
 from gary.spec.host_data import sources
-from gary.spec.model import Condition, Service
+from gary.spec.model import Condition, Service, Spec
 
 _INFIX = "-pre-start-"
 
@@ -16,6 +19,28 @@ def owner_of(job: str) -> str:
     """Return the service whose hook ``job`` would be; empty if it does not have a hook's name."""
     owner, _, number = job.rpartition(_INFIX)
     return owner if number.isdigit() else ""
+
+
+def hooks_of(spec: Spec, owners: Container[str]) -> set[str]:
+    """Return the hooks of the services ``owners``. A job with such a name that nothing waits for is none."""
+    awaited = (
+        each for service in spec.services for each in service.depends_on if each.condition is Condition.COMPLETED
+    )
+    return {each.service for each in awaited if owner_of(each.service) in owners}
+
+
+def due_hooks(old: Spec, new: Spec) -> set[str]:
+    """Return the unchanged hooks that must run again, because ``new`` replaces their service or starts it from zero.
+
+    Compose runs the hooks whenever ``up`` or ``start`` finds no replica running.
+    """
+
+    def is_same(name: str) -> bool:
+        before, after = old.service(name), new.service(name)
+        return bool(before and after and before.replicas and fingerprint(before) == fingerprint(after))
+
+    hooks = hooks_of(new, {service.name for service in new.services if service.replicas})
+    return {hook for hook in hooks if is_same(hook) and not is_same(owner_of(hook))}
 
 
 def exclusive_hook(service: Service) -> str:

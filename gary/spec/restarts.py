@@ -15,6 +15,7 @@ from gary.spec.model import Service, Spec, SpecError
 
 LABEL: Final = "gary.restart"
 """The name of both labels. Compose files cannot set it."""
+MARK_SIZE_BYTES: Final = 6
 
 
 def restarted(spec: Spec, names: Collection[str], mark: str, *, recreates: bool = True) -> Spec:

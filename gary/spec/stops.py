@@ -51,12 +51,18 @@ def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str]
         is_marked = service.name in stopped_by_hand
         return as_started(_with_label(service, _STARTED, str(clock)) if is_marked else service)
 
+    needed = with_needed(spec, names)
+    return replace(spec, services=tuple(start(each) if each.name in needed else each for each in spec.services))
+
+
+def with_needed(spec: Spec, names: Collection[str]) -> set[str]:
+    """Return ``names``, and the services that those need, directly or transitively."""
     needed, new = set[str](), set(names)
     while new:
         needed |= new
         services = [service for service in spec.services if service.name in new]
         new = {name for each in services for name in (each.network_of, *(d.service for d in each.depends_on))} - needed
-    return replace(spec, services=tuple(start(each) if each.name in needed else each for each in spec.services))
+    return needed
 
 
 def start_clock(service: Service) -> int:

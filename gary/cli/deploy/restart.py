@@ -30,7 +30,7 @@ def restart(
     """Restart containers, one replica of each service at a time.
 
     As in a rolling update, each replica waits until the previous one is healthy. Different services restart in
-    parallel. A finished job runs again only if you name its service.
+    parallel. Finished programs and jobs run again too, but pre_start hooks do not.
     """
     app, service, index = split_source(target)
     agent, app = client(context), app.lower()

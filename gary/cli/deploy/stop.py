@@ -77,7 +77,10 @@ def start(
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Start stopped services, and those that they depend on, with the replica counts that they had."""
+    """Start stopped services, and those that they depend on, with the replica counts that they had.
+
+    A service whose program has finished runs again, unless you pass --resume.
+    """
     agent = client(context)
     _, _, answer = _change(agent, ops.START, targets, as_json, resume=resume)
     if not detach:

@@ -50,7 +50,8 @@ class TakeOver:
             "  3. Start the services on that host:",
         ]
         for container in reversed(self._replaced()):
-            lines.append(f"     {container['slot']} replaces {container['name']}")
+            finished = ", which has finished and does not run again" if container.get("has_finished") else ""
+            lines.append(f"     {container['slot']} replaces {container['name']}{finished}")
             service = self.spec.service(container["service"])
             verb = "gets the data of" if service is not None and service.replicate else "stays on"
             lines += [f"       {each['target']} {verb} {each['source']}" for each in container["data"]]

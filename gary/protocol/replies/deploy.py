@@ -42,7 +42,7 @@ class LeftFiles(TypedDict):
 
 
 class ComposeContainer(TypedDict):
-    """``slot`` is None if no replica replaces the container."""
+    """``slot`` is None if no replica replaces the container. One that ``has_finished`` does not run again."""
 
     name: str
     service: str
@@ -51,6 +51,7 @@ class ComposeContainer(TypedDict):
     is_running: bool
     data: list[ComposeData]
     left_files: NotRequired[LeftFiles]
+    has_finished: NotRequired[bool]
 
 
 class TakeOverFields(TypedDict):

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from enum import Enum, auto
 from posixpath import normpath
 from typing import Any, Final
 
@@ -87,6 +88,10 @@ _UNMASKED: Final = frozenset({"systempaths=unconfined", "systempaths:unconfined"
 _RESERVATION_BYTES_MIN: Final = 6 << 20
 """The smallest memory reservation that Docker accepts."""
 _PORT_TAKEN: Final = re.compile(r"port is already allocated|address already in use|proxy already running")
+_BROKEN: Final = re.compile(
+    r"(?i)no such container|non.running container|network \S+ not found|unable to find network|rw ?layer"
+    r"|overlay2?/.*no such file|id already in use|(?:task|container) \S+ already exists"
+)
 _HEALTH: Final = re.compile(r"\((?:health: )?(starting|healthy|unhealthy)\)")
 _EXIT_CODE: Final = re.compile(r"\((-?\d+)\)")
 _STATES: Final = {
@@ -376,6 +381,14 @@ def progress_error(line: bytes) -> str:
     return str(progress.get("error") or "")
 
 
+class ExitCause(Enum):
+    """What has ended a container: its ``PROGRAM`` without any signal from the engine, or a client's ``STOP``."""
+
+    UNKNOWN = auto()
+    PROGRAM = auto()
+    STOP = auto()
+
+
 @dataclass(frozen=True, slots=True)
 class EngineEvent:
     """A container event from the engine. Podman before 4.3 omits the labels when a container exits.
@@ -408,6 +421,11 @@ def event_of(line: bytes) -> EngineEvent:
 
 def is_port_in_use_error(message: str) -> bool:
     return _PORT_TAKEN.search(message) is not None
+
+
+def is_broken_container_error(message: str) -> bool:
+    """Whether the engine has lost the container's files, state or network, so that only a new container can start."""
+    return _BROKEN.search(message) is not None
 
 
 CacheKey = tuple[ContainerState, bool, int | None, bool | None]
@@ -443,7 +461,7 @@ class Detail:
     hostname: str = ""
     command: tuple[str, ...] = ()
     has_writable_mounts: bool = False
-    is_stopped_by_hand: bool | None = None
+    exit_cause: ExitCause | None = None
     """None until the engine's events have been read."""
     has_helper_volume: bool = False
 

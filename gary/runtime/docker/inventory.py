@@ -20,7 +20,8 @@ from gary.runtime.base import (
 )
 from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import NAME, Connection, Refused
-from gary.runtime.docker.stops import was_stopped
+from gary.runtime.docker.container_config import ExitCause
+from gary.runtime.docker.stops import cause_of_exit
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,
@@ -44,6 +45,8 @@ class Inventory:
     def __init__(self, connection: Connection) -> None:
         self.details: dict[str, container_config.Detail] = {}
         self.warnings: dict[str, str] = {}
+        self.hook_failures: dict[str, str] = {}
+        """Why a container was killed after its last start."""
         self.runs: dict[str, tuple[float, float]] = {}
         """On the engine's clock: a time between a container's last two runs, and the start of its last run."""
         self.previous_volumes: dict[VolumeLabels, dict[str, str]] = {}
@@ -57,7 +60,7 @@ class Inventory:
         self._poll: asyncio.TimerHandle | None = None
 
     def forget(self, container_id: str) -> None:
-        for known in (self.details, self.warnings, self.runs):
+        for known in (self.details, self.warnings, self.hook_failures, self.runs):
             known.pop(container_id, None)
 
     async def containers(self, node: str | None) -> Sequence[Container]:
@@ -80,12 +83,17 @@ class Inventory:
         id, detail = container.id, self.details.get(container.id)
         if container.state is not ContainerState.EXITED or is_one_off(container.labels.slot):
             return container
-        is_stopped = None if detail is None else detail.is_stopped_by_hand
-        if is_stopped is None:
-            is_stopped = await was_stopped(self._connection, id, container.started_at_s, self.engine_time_s)
+        cause = None if detail is None else detail.exit_cause
+        if cause is None:
+            cause = await cause_of_exit(self._connection, id, container.started_at_s)
             if detail is not None and self.details.get(id) is detail:
-                self.details[id] = replace(detail, is_stopped_by_hand=is_stopped)
-        return replace(container, is_stopped_by_hand=is_stopped)
+                self.details[id] = replace(detail, exit_cause=cause)
+        return replace(
+            container,
+            reason=self.hook_failures.get(id, container.reason),
+            is_stopped_by_hand=cause is ExitCause.STOP,
+            has_exited_by_itself=cause is ExitCause.PROGRAM,
+        )
 
     def _poll_soon(self) -> None:
         if self._poll is not None:

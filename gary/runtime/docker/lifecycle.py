@@ -171,14 +171,17 @@ class Lifecycle:
         try:
             return await self._run(container.id, request, after_s)
         except StartRefused:
+            if await self._inventory.exists(container.id):
+                raise
             return None  # The container was removed. The caller creates a new one and reports its error, if any.
 
     async def _run(self, container_id: str, request: StartRequest, after_s: float = 0.0) -> Container:
-        """Start a created or exited container. If the engine refuses, remove it, unless it only waits for a port.
+        """Start a created or exited container. If that fails, remove it, unless it has run and can run again.
 
         ``after_s`` is a time after the container's previous run, if it had one.
         """
         remember(self._inventory.runs, container_id, (after_s, math.inf))
+        self._inventory.hook_failures.pop(container_id, None)
         self._events.expect(container_id, "start")
         try:
             container = await self._start_and_inspect(container_id, request, has_run=after_s > 0)
@@ -199,22 +202,38 @@ class Lifecycle:
                     await docker.containers.container(container_id).start()
         except Refused as error:
             refusal = PortTaken if container_config.is_port_in_use_error(error.detail) else StartRefused
-            if refusal is not PortTaken or not has_run or not await self._is_connected(container_id):
+            reason = shorten_error(error.detail, Confidential.of_service(request.service))
+            if not has_run:
                 await self.stop(container_id, 0)
-            raise refusal(shorten_error(error.detail, Confidential.of_service(request.service))) from error
+            elif container_config.is_broken_container_error(error.detail):
+                logger.warning("replacing container %s, which the engine cannot start again: %s", request.name, reason)
+                await self.stop(container_id, 0)
+            else:
+                await self._restore_default_network(container_id, request)
+            raise refusal(reason) from error
         if request.service.post_start:
-            await self._run_post_start(container_id, request.service)
+            await self._run_post_start(container_id, request.service, has_run=has_run)
         return await self._inventory.inspect_new(container_id)
 
-    async def _is_connected(self, container_id: str) -> bool:
-        """Whether a failed start has left the container in a network. Otherwise it would start without one."""
-        return bool(await self._connection.read_container(f"{container_id}/json", networks.joined))
+    async def _restore_default_network(self, container_id: str, request: StartRequest) -> None:
+        """A failed start can take a container off Docker's bridge. It would then start without a network."""
+        if request.attachments or request.service.network_mode != "bridge" or self._connection.is_podman:
+            return
+        if not await self._connection.read_container(f"{container_id}/json", networks.joined):
+            with suppress(Refused):  # The container is gone. The caller reports the failed start.
+                await self._connection.send("POST", "networks/bridge/connect", data={"Container": container_id})
 
-    async def _run_post_start(self, container_id: str, service: Service) -> None:
+    async def _run_post_start(self, container_id: str, service: Service, *, has_run: bool) -> None:
         hooks = container_config.executions(service.post_start)
-        if failure := await self._run_hooks(container_id, hooks, START_S_MAX):
+        if not (failure := await self._run_hooks(container_id, hooks, START_S_MAX)):
+            return
+        reason = f"post_start failed: {failure}"
+        if has_run:  # A stop would look like ``docker stop``, after which the container stays stopped.
+            remember(self._inventory.hook_failures, container_id, reason)
+            await self._connection.attempt("POST", f"containers/{container_id}/kill", 404, 409, 500)
+        else:
             await self.stop(container_id, 0)
-            raise StartRefused(f"post_start failed: {failure}")
+        raise StartRefused(reason)
 
     async def _run_pre_stop(self, container: Container, grace: int) -> int:
         """Run the container's ``pre_stop`` hooks, and return the remaining grace period in seconds.

@@ -14,7 +14,9 @@ from gary.model.identity import service_of
 from gary.runtime.base import ContainerState, VolumeLabels
 from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Connection, Refused
+from gary.runtime.docker.container_config import ExitCause
 from gary.runtime.docker.errors import shorten_error
+from gary.runtime.docker.stops import causes_of_exits
 from gary.runtime.docker.volumes import (
     ADOPTION_PREFIX,
     Entry,
@@ -43,6 +45,8 @@ from gary.transfer.images.image_identity import source_of
 from gary.volumes.base import DataKind, DataMount
 
 _INSPECTIONS_MAX: Final = 16
+_CAUSES_MAX: Final = 256
+"""Docker remembers no more events than this."""
 _DELETED: Final = 2
 """The kind of a change in ``docker diff``."""
 _STOP_MARGIN_S: Final = 120.0
@@ -70,10 +74,20 @@ class DockerProjects:
             ours = [each for entry in entries if (each := _of_gary(entry))]
             others = {str(entry["Id"]) for entry in entries} - {container.id for container in ours}
             named = [volume for volume in volumes if not container_config.is_anonymous(str(volume["Name"]))]
-            found = [*await self._inspected(sorted(others)), *ours]
+            found = [*await self._with_causes_of_exits(await self._inspected(sorted(others))), *ours]
             return await asyncio.to_thread(
                 lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)))
             )
+
+    async def _with_causes_of_exits(self, containers: Sequence[OtherContainer]) -> list[OtherContainer]:
+        ids = [each.id for each in containers if each.has_succeeded and each.number]
+        causes = await causes_of_exits(self._connection, ids[:_CAUSES_MAX])
+        return [
+            replace(each, has_succeeded=cause is not ExitCause.STOP, has_exited_by_itself=cause is ExitCause.PROGRAM)
+            if (cause := causes.get(each.id))
+            else each
+            for each in containers
+        ]
 
     async def layer_files(self, project: str) -> Mapping[str, LayerFiles]:
         entries = await self._connection.containers(all=True, filters={"label": [f"{COMPOSE_PROJECT}={project}"]})

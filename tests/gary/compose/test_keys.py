@@ -19,7 +19,6 @@ from gary.spec import (
     PullPolicy,
     RestartCondition,
     RestartPolicy,
-    Service,
     Spec,
     Update,
     changes,
@@ -82,7 +81,7 @@ def test_a_key_becomes_its_field(keys: str, field: str, value: object) -> None:
 
 
 def test_keys_without_effect_do_not_change_the_spec() -> None:
-    assert spec_of("deploy: , attach: false, develop: {watch: []}, init: false").services[0] == Service("a", "x")
+    assert spec_of("deploy: , attach: false, develop: {watch: []}, init: false") == spec_of("init: false")
 
 
 @pytest.mark.parametrize(

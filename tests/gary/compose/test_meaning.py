@@ -50,7 +50,7 @@ def service_of(lines: str) -> Service:
     return service
 
 
-PLAIN = Service("web", image="nginx")
+PLAIN = Service("web", image="nginx", restart=RestartPolicy(RestartCondition.ON_FAILURE))
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,8 @@ PLAIN = Service("web", image="nginx")
         ("healthcheck: {test: [NONE], interval: 5s}", {"healthcheck": Healthcheck(("NONE",))}),
         ("healthcheck: {interval: 5s}", {"healthcheck": Healthcheck(interval_s=5.0)}),
         ("restart: no", {"restart": RestartPolicy(RestartCondition.NONE)}),
-        ("restart: unless-stopped", {"service_labels": (("gary.unless-stopped", "true"),)}),
+        ("restart: unless-stopped", {"restart": RestartPolicy(), "service_labels": (("gary.unless-stopped", "true"),)}),
+        ("deploy: {restart_policy: {delay: 5s}}", {"restart": RestartPolicy(RestartCondition.ANY, 5.0)}),
         ("restart: on-failure:3", {"restart": RestartPolicy(RestartCondition.ON_FAILURE, attempts_max=3)}),
         (
             "deploy: {restart_policy: {condition: on-failure, delay: 5s, max_attempts: 3, window: 2m}}",
@@ -496,7 +497,7 @@ def test_explicit_keys_override_merge_keys_and_earlier_merges_win() -> None:
           c: {<<: [*a, *b], image: three}
     """
     service = spec_of(text).service("c")
-    assert service == Service("c", image="three", user="a", init=True)
+    assert service == Service("c", image="three", user="a", init=True, restart=PLAIN.restart)
 
 
 @pytest.mark.parametrize(("file", "runtime"), [("demo.yaml", "docker"), ("demo-process.yaml", "process")])

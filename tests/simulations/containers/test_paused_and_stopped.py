@@ -74,17 +74,17 @@ def test_a_paused_container_is_shown_as_paused_gets_no_traffic_and_is_not_replac
     assert (shop.ask()["state"], shop.serving(), shop.web()) == ("whole", 2, (host, before))
 
 
-def test_an_unhealthy_container_is_replaced_only_after_its_pause() -> None:
+def test_an_unhealthy_container_is_restarted_only_after_its_pause() -> None:
     shop = Shop(f"image: web, {CHECK}")
     host, before = shop.web()
     host.engine.set_health(before.id, Health.UNHEALTHY)
     shop.cluster.run(0.05)
     host.engine.set_paused(before.id, is_paused=True)
     shop.cluster.run(60.0)
-    assert shop.web()[1].id == before.id
+    assert shop.web()[1].started_at_s == before.started_at_s
     host.engine.set_paused(before.id, is_paused=False)
     shop.cluster.run(30.0)
-    assert shop.web()[1].id != before.id
+    assert shop.web()[1].started_at_s > before.started_at_s
     assert shop.ask()["state"] == "whole"
 
 

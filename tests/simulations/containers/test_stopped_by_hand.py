@@ -1,4 +1,4 @@
-"""A container with data or with ``unless-stopped`` stays stopped after ``docker stop``."""
+"""A container stays stopped after ``docker stop``."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def command(shop: Shop, operation: str, **arguments: object) -> None:
     shop.cluster.run(10.0)
 
 
-@pytest.mark.parametrize("web", [DATA, UNLESS_STOPPED, f"{DATA}, restart: on-failure"])
+@pytest.mark.parametrize("web", [DATA, UNLESS_STOPPED, "image: web", "image: web, restart: always"])
 def test_it_stays_stopped_through_outages_and_other_changes_and_is_reported(web: str) -> None:
     shop = Shop(web)
     host, _ = stop(shop)
@@ -89,11 +89,8 @@ def test_gary_start_replaces_a_removed_container_and_leaves_the_other_replicas_a
     assert not any(service["labels"] for service in shop.ask()["services"])
 
 
-def test_other_containers_and_crashes_are_restarted() -> None:
-    shop = Shop("image: web")
-    stop(shop)
-    assert runs(shop)
-    shop.deploy(DATA, 10.0)
+def test_a_crash_after_docker_start_is_no_stop() -> None:
+    shop = Shop(f"{DATA}, restart: always")
     host, container = stop(shop)
     host.engine.start_by_hand(container.id, shop.cluster.clock.now)
     host.engine.crash(container.id, shop.cluster.clock.now, exit_code=0)
@@ -171,7 +168,7 @@ def test_a_replicated_home_keeps_its_stopped_container_until_its_host_dies() -> 
 
 
 def test_unless_stopped_needs_no_new_container() -> None:
-    texts = (f"{{name: shop, services: {{web: {{{web}}}}}}}" for web in ("image: web", UNLESS_STOPPED))
+    texts = (f"{{name: shop, services: {{web: {{{web}}}}}}}" for web in ("image: web, restart: always", UNLESS_STOPPED))
     old, new = (load(None, {}, text=text) for text in texts)
     assert fingerprint(old.services[0]) == fingerprint(new.services[0])
     assert [change.detail for change in changes(old, new)] == ["restart unless-stopped no -> yes"]

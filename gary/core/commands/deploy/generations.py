@@ -12,6 +12,7 @@ from gary.core.commands.access.grants import parse_credential
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.disk_estimate import disk_notes
+from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.given_spec import permitted
 from gary.core.commands.deploy.plan import plan_change
 from gary.core.commands.node_interface import CommandedNode
@@ -33,7 +34,9 @@ from gary.core.tasks import TimedOut
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, Generation, Slot, next_clock
 from gary.protocol import operations as ops
-from gary.spec import Spec
+from gary.spec import Spec, encode
+from gary.spec.hooks import due_hooks
+from gary.spec.restarts import MARK_SIZE_BYTES, restarted
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -137,6 +140,10 @@ async def update(
     assert state.effective is not None
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec = without_used_directories(state, spec)
+    if hooks := due_hooks(state.spec, spec):
+        with refusing_bad_specs():
+            spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
+            encode(spec)
     is_new = _differs(state.spec, spec) or state.is_failing
     planned = plan_change(here, command, deployment.id, state, spec, seeding, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new

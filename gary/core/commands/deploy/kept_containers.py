@@ -24,13 +24,13 @@ def check_containers_are_kept(here: CommandedNode, command: Command, state: Stat
         return
     nodes = {each.node for slot, own in state.active_promises.items() if service_of(slot) in names for each in own}
     reached = (node for node in nodes if node in here.cluster.alive or not (is_stop or state.is_gone(node)))
-    if older := sorted(here.cluster.display_name(node) for node in reached if _is_older(here, node)):
+    if older := sorted(here.cluster.display_name(node) for node in reached if is_older(here, node)):
         message = f"cannot {command.operation.name} {state.name}: Gary on {listed(older)} is too old to keep containers"
         way = "run the command on such a host" if is_stop else "add --recreate"
         hint = f"upgrade Gary there; or {way}, which deletes the logs and the files outside the mounts"
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
-def _is_older(here: CommandedNode, node: NodeId) -> bool:
+def is_older(here: CommandedNode, node: NodeId) -> bool:
     profile = here.cluster.profile(node)
     return profile is not None and not keeps_containers(profile.version)

@@ -15,13 +15,14 @@ from gary.core.deployments.containers.take_over import anonymous_volumes, stop_o
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.home_records import assign_first
 from gary.core.deployments.volumes.take_over_records import TakeOver
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import volume_name
 from gary.runtime.other_containers import LayerFiles, OtherContainer, OtherMount
-from gary.spec import Mode, Mount, MountType, Service, Spec, has_home
+from gary.spec import Mode, Mount, MountType, RestartCondition, Service, Spec, has_home
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, has_initial_contents, is_system_path, written_data
 from gary.spec.limits import HOST_NAME
@@ -35,13 +36,14 @@ if TYPE_CHECKING:
 class TakeOverPlan:
     """``containers``: all that stop, in that order. ``replaced``: the one whose data and image each slot gets.
 
-    ``left_files``: what the containers have outside their mounts, by ID.
+    ``finished``: the slots that do not run again. ``left_files``: what the containers have outside their mounts, by ID.
     """
 
     node: NodeId
     host: str
     containers: Sequence[OtherContainer]
     replaced: Mapping[Slot, OtherContainer]
+    finished: tuple[Slot, ...] = ()
     left_files: Mapping[str, LayerFiles] = field(default_factory=dict)
 
     @property
@@ -62,6 +64,7 @@ class TakeOverPlan:
                 "slot": slots.get(each.id),
                 "image_id": each.image_id,
                 "is_running": each.is_running,
+                "has_finished": slots.get(each.id) in self.finished,
                 "data": [{"target": m.target, "source": m.volume or m.path} for m in each.mounts if _is_data(m)],
                 "left_files": {"count": left.count, "paths": list(left.paths)},
             }
@@ -77,7 +80,7 @@ class TakeOverPlan:
         Like ``gary release --to``, it outranks whatever data an earlier deployment with this name has left.
         """
         containers = tuple((slot, container.name) for slot, container in self.replaced.items())
-        draft.take_over(TakeOver(generation.instance, self.node, containers))
+        draft.take_over(TakeOver(generation.instance, self.node, containers, finished=self.finished))
         adoptions = {slot: bool(anonymous_volumes(container)) for slot, container in self.replaced.items()}
         for slot, has_volumes in adoptions.items():
             draft.adopt(slot, has_volumes=has_volumes)
@@ -111,7 +114,7 @@ def plan_take_over(
     spec = _with_directories(spec, replaced)
     for slot, container in replaced.items():
         _check_same_data(spec, container, spec.service(service_of(slot)) or Service(""))
-    take_over = TakeOverPlan(node, hosts.name(node), ordered, replaced)
+    take_over = TakeOverPlan(node, hosts.name(node), ordered, replaced, _finished(spec, replaced))
     if state.spec is None:
         plan.homes = {slot: node for slot in replaced if has_home(services[service_of(slot)])}
         mounted = {mount.volume for container in replaced.values() for mount in container.mounts}
@@ -194,6 +197,22 @@ def _assign_slots(
     if not replaced:
         refuse(spec, f"none of its services can run on {room.name}", "let them run there first")
     return replaced
+
+
+def _finished(spec: Spec, replaced: Mapping[Slot, OtherContainer]) -> tuple[Slot, ...]:
+    """Return the slots whose programs have finished, and whose restart policy lets them stay so.
+
+    Servers exit with 0 too when ``docker compose stop`` ends them, and the engine soon forgets that. So in a project
+    of which nothing runs, the exit code counts only for a job.
+    """
+    is_up = any(container.is_running for container in replaced.values())
+    return tuple(
+        slot
+        for slot, container in replaced.items()
+        if (service := spec.service(service_of(slot))) and container.has_succeeded
+        if service.restart.condition is not RestartCondition.ANY and not service.schedule
+        if is_up or container.has_exited_by_itself or is_job(spec, service)
+    )
 
 
 def _is_data(mount: OtherMount) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 
 from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.manual_stops import without_false_success
@@ -58,7 +57,9 @@ class ContainerWatch:
                 self._restart_states.pop(promise.slot, None)  # The container is not due to run.
                 continue
             restart_state = self._restart_states.get(promise.slot, RestartState())
-            terminal_status = state.exits.status_of(promise) if restart_state == RestartState() else None
+            terminal_status = (
+                state.exits.status_of(promise) if restart_state == RestartState() or state.take_over else None
+            )
             known = (
                 restart_state
                 if terminal_status is None
@@ -98,7 +99,7 @@ class ContainerWatch:
         stopped = set()
         for promise in state.promises_of(self._node.node):
             container = promised_container(state, containers, promise)
-            if self._manual_stops.observe(state, promise, container, partial(self._has_data, state, promise)):
+            if self._manual_stops.observe(state, promise, container):
                 self._restart_states[promise.slot] = reset(container)
                 stopped.add(promise.slot)
         return stopped

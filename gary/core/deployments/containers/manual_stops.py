@@ -1,4 +1,4 @@
-"""Leave a container stopped after ``docker stop``, if it has data or ``restart: unless-stopped``.
+"""Leave a container stopped after ``docker stop``, as Docker does under every restart policy.
 
 A backup tool may be copying its data. The stop lasts until the container runs again, ``gary start`` or
 ``gary restart`` names its service, or the service gets new containers. As under Docker, a reboot ends it too, unless
@@ -10,7 +10,7 @@ The engine soon forgets who has stopped a container, so a restarted agent learns
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.backups.restores import RESTORING
@@ -60,9 +60,7 @@ class ManualStops:
     def __contains__(self, slot: Slot) -> bool:
         return slot in self._stops
 
-    def observe(
-        self, state: State, promise: Promise, container: Container | None, has_data: Callable[[Container], bool]
-    ) -> bool:
+    def observe(self, state: State, promise: Promise, container: Container | None) -> bool:
         """Begin or end the slot's stop. Return whether a stop explains the exit, which then must not be counted."""
         slot, service = promise.slot, state.service(promise.slot)
         if service is None or state.effective is None:
@@ -72,7 +70,7 @@ class ManualStops:
         if container is not None and container.is_stopped_by_hand and not self._is_own(container):
             is_over = bool(service.schedule) or state.exits.status_of(promise) is not None
             is_known = slot in self and self._stops[slot].run in ("", run_id(container))
-            if (has_data(container) or is_unless_stopped(service)) and not is_over and not is_known:
+            if not is_over and not is_known:
                 self._begin(state, slot, state.effective, self._node.clock.now + RESTART_S)
         if (stop := self._stops.get(slot)) is None:
             return False

@@ -58,17 +58,17 @@ class Outages:
         container: Container | None,
         policy: RestartPolicy,
     ) -> RestartState:
-        """Change ``restart_state`` so that a server restarts if a host or engine shutdown may have stopped it."""
+        """Change ``restart_state`` so that a server restarts if a stop or a shutdown may have ended it."""
         if policy.condition is not RestartCondition.ON_FAILURE or _is_job(state, promise):
             return restart_state
         if (away_since := engine_down_since(self._node, state, promise)) is not None:
             return engine_lost(restart_state, away_since)
         # A format 1 document has no terminal statuses, so only the reason shows that the container had completed.
-        return (
-            interrupted(restart_state, container)
-            if self.was_unwatched(promise) and promise.reason_code is not ReasonCode.COMPLETED
-            else restart_state
-        )
+        if container is None or promise.reason_code is ReasonCode.COMPLETED:
+            return restart_state
+        is_in_doubt = self.was_unwatched(promise) and not container.has_exited_by_itself
+        is_stopped = container.is_stopped_by_hand or self._node.advertising.is_shutting_down
+        return interrupted(restart_state, container) if is_in_doubt or is_stopped else restart_state
 
     def was_unwatched(self, promise: Promise) -> bool:
         """Whether this is the first check of the slot's container since the agent or the container engine was down."""

@@ -102,7 +102,7 @@ def operations(
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
         elif keep.health is Health.UNHEALTHY and not keep.is_paused and restart_state.counted == run_id(keep):
-            todo.append(Stop(keep))
+            todo.append(Stop(keep, keeps=not want.service.schedule))
     return todo
 
 
@@ -154,7 +154,10 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
             return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
         return promise
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
-        return _failing(promise, restart_state, restart_state.reason)
+        failing = _failing(promise, restart_state, restart_state.reason)
+        # A move would delete the files of a container that a stop or a restart has kept.
+        is_kept = container is not None and container.state is ContainerState.CREATED and container.started_at_s > 0
+        return replace(failing, yielding=promise.yielding) if is_kept else failing
     return promise
 
 

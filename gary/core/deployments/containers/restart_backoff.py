@@ -48,7 +48,7 @@ class RestartState:
     completed: bool = False
     """The container has exited and will not be restarted: successfully, or given up because of ``reason``."""
     completed_at_s: float = -math.inf
-    """When the container was seen to exit with code 0 under the ``on-failure`` restart policy."""
+    """When the container was seen to exit with code 0 under ``on-failure``, unless it is known to have finished."""
     began: tuple[str, float] = ("", 0.0)
     """The last ``run_id`` and when that run started, which may be before the agent did."""
     is_timed_out: bool = False
@@ -115,7 +115,8 @@ def observe(
         return replace(restart_state, running="") if restart_state.running else restart_state
     clean = container.exit_code == 0
     if clean and policy.condition is RestartCondition.ON_FAILURE:
-        return replace(restart_state, counted=run, running="", completed=True, completed_at_s=now, reason="")
+        at_s = -math.inf if container.has_exited_by_itself else now
+        return replace(restart_state, counted=run, running="", completed=True, completed_at_s=at_s, reason="")
     if not _may_restart(policy, restart_state):
         is_done = clean and policy.condition is RestartCondition.NONE
         reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
@@ -138,9 +139,9 @@ def retried(restart_state: RestartState, container: Container | None) -> Restart
 
 
 def interrupted(restart_state: RestartState, container: Container | None) -> RestartState:
-    """Ignore an exit with code 0 of an ``on-failure`` server whose host, engine or agent was down for a while.
+    """Ignore an exit with code 0 of an ``on-failure`` server that was stopped, or may have been.
 
-    A server exits with 0 when a shutdown stops it. That must not count as finished, nor as a failure.
+    A server exits with 0 when it gets its stop signal. That must not count as finished, nor as a failure.
     """
     if container is None or container.exit_code != 0 or restart_state.completed:
         return restart_state

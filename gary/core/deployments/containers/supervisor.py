@@ -18,6 +18,7 @@ from gary.core.deployments.containers.obstacles import Purpose
 from gary.core.deployments.containers.reconciler import Containers, Stop, Wanted, operations
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
 from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.traffic_targets import serves
@@ -29,8 +30,9 @@ from gary.core.deployments.updates.choose_settings import restart_policy
 from gary.core.deployments.updates.slot_updater import is_replacement
 from gary.core.deployments.volumes.data_places import data_on
 from gary.model.host_faults import HostFault
-from gary.model.identity import DeploymentId, Slot, is_one_off
+from gary.model.identity import DeploymentId, Slot, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState
+from gary.text.shell_commands import shell_command
 
 
 class SlotSupervisor:
@@ -101,7 +103,7 @@ class SlotSupervisor:
         ):
             if isinstance(operation, Stop):
                 has_grace = not self._slots.freezer.must_kill(state, operation.container)
-                keeps = self._slots.kept.outlasts_stop(operation.container)
+                keeps = operation.keeps or self._slots.kept.outlasts_stop(operation.container)
                 self._operations.stop(state, Stop(operation.container, has_grace, keeps))
                 continue
             slot = operation.slot
@@ -225,6 +227,10 @@ class SlotSupervisor:
         promise = state.promise(self._node.node, slot)
         policy = None if promise is None else restart_policy(state, promise)
         restart_state = self._restart_states.get(slot, RestartState())
+        if promise is not None and self._slots.kept.awaits_start(promise):
+            recreate = shell_command("gary restart {}/{} --recreate", state.name, service_of(slot))
+            advice = f"; the container is kept with its files, which '{recreate}' deletes"
+            error = error[: REASON_LENGTH_MAX - len(advice)] + advice
         if policy is not None:
             self._restart_states[slot] = failed(restart_state, policy, error, now)
         if error not in (restart_state.reason, last_error):

@@ -4,7 +4,8 @@
 2. The supervisor creates their containers, with images, files and networks, and starts none.
 3. Compose's containers stop, each before those that it depends on.
 4. If the file has fixed subnets, Compose's networks are removed, and the containers that need them are created.
-5. The record is marked as done, and the services start.
+5. The programs that had finished under Compose are recorded as finished.
+6. The record is marked as done, and the services start.
 
 So whatever can fail early does so while Compose still serves. Each step looks at the engine again, and an agent that
 restarts begins with the first one.
@@ -16,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
@@ -26,6 +28,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_wanted, reason_to_withdraw
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.volumes.take_over_records import TakeOver
 from gary.core.host.host_policy import Access
 from gary.core.io.base import IoRequest
@@ -115,8 +118,18 @@ class TakeOverSteps:
             return
         elif not self._is_compose_gone:
             self._ask(SurveyEngine(), self._stop_next)
-        else:
+        elif not self._record_finished(state, record, draft):
             draft.take_over(replace(record, is_done=True))
+
+    def _record_finished(self, state: State, record: TakeOver, draft: Draft) -> bool:
+        """Return whether a record was missing. The supervisor must have read it before the take-over ends."""
+        promises = filter(None, (state.promise(record.node, slot) for slot in record.finished if state.wants(slot)))
+        active = (each for each in promises if each.state is not PromiseState.WITHDRAWN)
+        missing = [each.slot for each in active if state.exits.status_of(each) is None]
+        for slot in missing:
+            turn = last.turn + 1 if (last := state.exits.last.get(slot)) else 0
+            draft.end(TerminalStatus(record.node, slot, turn, wanted_fingerprint(state, slot)))
+        return bool(missing)
 
     def _is_prepared(self, state: State, node: NodeId, slot: Slot, containers: Containers) -> bool:
         """Whether the slot has its container, or cannot have it yet."""

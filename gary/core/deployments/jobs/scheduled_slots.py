@@ -142,7 +142,7 @@ class ScheduledSlots:
             uncopied = UncopiedResult(f"{reasons.NOT_COPIED}the copy was not complete when the next run was due")
         elif uncopied is not None and not uncopied.is_stalled:
             return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
-        if exited is not None and exited.exit_code == 0:
+        if exited is not None and exited.exit_code == 0 and not exited.is_stopped_by_hand:
             return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED, reason=uncopied.reason if uncopied else "")
         if promise is None or not is_held:
             return replace(interrupted, reason="" if promise is None else promise.reason)

@@ -15,12 +15,16 @@ from gary.model.identity import NodeId, Slot, is_instance, is_node_id
 
 @dataclass(frozen=True, slots=True)
 class TakeOver:
-    """``instance``: that of the deployment. ``containers``: the name of the container that each slot replaces."""
+    """``instance``: that of the deployment. ``containers``: the name of the container that each slot replaces.
+
+    ``finished``: the slots whose programs had finished under Compose, and do not run again.
+    """
 
     instance: str
     node: NodeId
     containers: tuple[tuple[Slot, str], ...]
     is_done: bool = False
+    finished: tuple[Slot, ...] = ()
 
     @property
     def slots(self) -> tuple[Slot, ...]:
@@ -35,15 +39,17 @@ def unfinished(records: Iterable[TakeOver], instances: Container[str]) -> TakeOv
 
 
 def encode_take_over(record: TakeOver) -> list[Any]:
-    return [record.instance, record.node, [list(pair) for pair in record.containers], record.is_done]
+    pairs = [list(pair) for pair in record.containers]
+    return [record.instance, record.node, pairs, record.is_done, list(record.finished)]
 
 
 def decode_take_over(fields: Any) -> TakeOver:
     """Raises ``ValueError`` or ``TypeError``."""
-    instance, node, containers, is_done, *_ = fields
+    instance, node, containers, is_done, *later = fields
     pairs = tuple((slot, name) for slot, name, *_ in containers)
     if not all(isinstance(each, str) for each in (instance, node, *(part for pair in pairs for part in pair))):
         raise TypeError("invalid take-over: expected strings")
     if not is_instance(instance) or not is_node_id(node):
         raise ValueError("invalid take-over: malformed ID")
-    return TakeOver(instance, node, pairs, is_done is True)
+    finished = later[0] if later and isinstance(later[0], list) else []
+    return TakeOver(instance, node, pairs, is_done is True, tuple(slot for slot, _ in pairs if slot in finished))
