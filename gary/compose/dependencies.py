@@ -111,7 +111,7 @@ def _existing_dependencies(
 def _as_job(service: Service, entry: Entry, awaited_at: Place, problems: Problems) -> Service:
     """Default to ``restart: "no"`` for a service that another one waits for with ``service_completed_successfully``.
 
-    Gary otherwise restarts every container that exits. An explicit policy that always restarts is an error.
+    Gary otherwise restarts a container that fails. An explicit policy that always restarts is an error.
     """
     if _under(entry, "restart") is None and _under(_under(entry, "deploy"), "restart_policy") is None:
         return replace(service, restart=RestartPolicy(RestartCondition.NONE))

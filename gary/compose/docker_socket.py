@@ -16,9 +16,7 @@ _USUAL_PATH: Final = "/var/run/docker.sock"
 _SOCKET_DIRECTORIES: Final = ("/run", "/var/run")
 
 
-def with_docker_socket(
-    service: Service, _entries: object, gary: Mapping[str, Entry], problems: Problems, _warn: object
-) -> Service:
+def with_docker_socket(service: Service, gary: Mapping[str, Entry], problems: Problems) -> Service:
     """Return ``service`` with the cluster socket in place of the engine's, if its ``x-gary`` section asks for it."""
     entry = gary.get("docker_socket")
     if entry is None or problems.read(one_of("cluster", "engine"), entry.value, "engine") == "engine":

@@ -135,7 +135,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         ),
     )
     service = _with_ports_for_network_mode(service, entries, service_context)
-    service = with_docker_socket(service, entries, gary, problems, service_context.warn)
+    service = with_docker_socket(service, gary, problems)
     service = with_data_selection(service, gary, service_context.directory, problems)
     service = _with_own_data(service, gary, problems)
     service = replace(service, backup=read_method(gary, service, problems))

@@ -130,6 +130,7 @@ class Container:
       does. A runtime may forget that, or never know it.
     - ``has_exited_by_itself``: the engine has seen it exit, and had not signalled it. A runtime may forget that too.
     - ``command``: its program and arguments, if they are known.
+    - ``networks``: the IDs of the private networks that it is connected to now, or None if the runtime cannot tell.
     """
 
     id: str
@@ -151,6 +152,7 @@ class Container:
     command: tuple[str, ...] = field(default=(), repr=False)
     has_helper_volume: bool = False
     has_exited_by_itself: bool = field(default=False, compare=False)
+    networks: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)

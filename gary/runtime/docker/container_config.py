@@ -30,6 +30,7 @@ from gary.runtime.base import (
 from gary.runtime.docker import health as docker_health
 from gary.runtime.docker import mounts
 from gary.runtime.docker.errors import shorten_error
+from gary.runtime.docker.networks import private_ids
 from gary.runtime.errors import StartRefused
 from gary.runtime.redaction import Confidential
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
@@ -494,6 +495,7 @@ class Summary:
     exit_code: int | None
     ports: tuple[PublishedPort, ...]
     is_paused: bool = False
+    networks: tuple[str, ...] = ()
 
     @property
     def sign(self) -> CacheKey:
@@ -519,6 +521,7 @@ class Summary:
             exposed=detail.exposed,
             hostname=detail.hostname,
             command=detail.command,
+            networks=self.networks,
         )
 
 
@@ -549,6 +552,7 @@ def summary_of(entry: Mapping[str, Any]) -> Summary | None:
             + _host_network_ports(entry["Labels"])
         ),
         is_paused=entry["State"] == "paused",
+        networks=private_ids(entry),
     )
 
 
@@ -579,6 +583,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         exit_code=int(raw_state["ExitCode"]) if state is ContainerState.EXITED else None,
         ports=_sorted_ports(ports + _host_network_ports(body["Config"]["Labels"])),
         is_paused=raw_state["Status"] == "paused",
+        networks=private_ids(body),
     )
     started_at_s, finished_at_s = seconds_of(raw_state.get("StartedAt")), seconds_of(raw_state.get("FinishedAt"))
     before = (known or {}).get(summary.id)
