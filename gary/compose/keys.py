@@ -255,7 +255,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "attachable": Supported("Ignored: only the services of Gary applications can join a private network."),
         "labels": Supported("Ignored: Gary sets its own labels on the networks that it creates in engines."),
         "enable_ipv4": Supported("Only `true` is supported."),
-        "enable_ipv6": Supported("`true` is ignored, with a warning: private networks are IPv4 only."),
+        "enable_ipv6": Supported("Only `false` is supported: private networks are IPv4 only."),
         "ipam": Supported(""),
     },
     NETWORK_IPAM: {
@@ -268,7 +268,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "A private IPv4 range from /12 to /25. A /24 is enough for 13 nodes. A node that already uses these "
             "addresses for something else does not run the network's services."
         ),
-        "gateway": _IGNORED_IPAM,
+        "gateway": Supported(
+            "Each node has a gateway of its own. A service that has the gateway's address in its settings is refused."
+        ),
         "ip_range": _IGNORED_IPAM,
         "aux_addresses": _IGNORED_IPAM,
     },
@@ -308,8 +310,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Only nodes with private networking enabled run the service."
         ),
         "links": Supported(
-            "`SERVICE` or `SERVICE:NAME`. This service can also resolve the other service by that name. A link does "
-            "not imply `depends_on`. Only nodes with private networking enabled run the service."
+            "`SERVICE` or `SERVICE:NAME`. This service can also resolve the other service by that name. As in Compose, "
+            "a link implies `depends_on` with `restart: true`. Only nodes with private networking enabled run the "
+            "service."
         ),
         "container_name": Supported(
             "An additional DNS name for the service in its private networks, covering all replicas. Gary chooses the "
@@ -334,7 +337,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "a short time."
         ),
         "restart": Supported(
-            "`no`, `always`, `on-failure[:n]` or `unless-stopped` (respects `docker stop`). Default: `always`."
+            "`no`, `always`, `on-failure[:n]` or `unless-stopped`. Default: `on-failure`, so a program that exits with "
+            "0 [stays finished](../concepts.md#containers-that-exit)."
         ),
         "stop_grace_period": Supported("Default 10s."),
         "stop_signal": Supported(""),
@@ -408,13 +412,15 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "models": Rejected("models are not supported: Gary only runs containers", "Run the model as a service"),
         "platform": Supported("Uses the image for this platform, and runs the service on nodes of this platform."),
         "post_start": Supported(
-            "Commands that run after each start, with a timeout of two minutes. If one fails, the start fails."
+            "Commands that run after each start, with a timeout of two minutes. If one fails, the container is killed, "
+            "and the start fails."
         ),
         "pre_start": Supported(
             "Containers that must succeed, one after another, before the service starts. Each becomes a "
             "[job](../concepts.md#jobs) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
-            "named volumes and bind mounts. It runs again when these, its image or the hook change. If the "
-            "service has data, its old version stops first. The service cannot list anonymous volumes."
+            "named volumes and bind mounts. The hooks run again whenever a command replaces the service's containers, "
+            "or starts the stopped service. If the service has data, its old version stops first. The service cannot "
+            "list anonymous volumes."
         ),
         "pre_stop": Supported(
             "Commands that run before Gary stops a container, within `stop_grace_period`. The container is stopped "
@@ -436,7 +442,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "uts": Supported("Only `host` is supported."),
         "volumes_from": Supported(
             "Mounts the named volumes and bind mounts of another service in this file. Volumes that only its image "
-            "declares are not included."
+            "declares are not included. As in Compose, it implies `depends_on`."
         ),
         **_passed_on(""),
     },
@@ -513,7 +519,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "ipv4_address": Supported(
             "The address at which other containers reach the service. It must be in the network's `subnet`. The "
-            "service's containers have their own addresses, and send traffic from those."
+            "service's containers have their own addresses, and send traffic from those. So a setting that trusts this "
+            "address as a client's, or listens on it, is refused."
         ),
         "ipv6_address": _ADDRESS,
         "link_local_ips": _ADDRESS,
@@ -532,7 +539,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "nodes, and `hold` waits for the node to return. `failover` needs `replicate` and a private network: it "
             "fences the node, and starts them from a copy of their data. Default: `hold` if the service has "
             "`replicate`, or writes to volumes or bind mounts, even to a volume that only its image declares. "
-            "Otherwise `heal`."
+            "Otherwise `heal`. With a `schedule`, `hold` means that each run happens "
+            "[at most once](../operating/schedules.md#partitions)."
         ),
         "replicate": Supported(
             "`true`, or a mapping of [settings](#x-garyreplicate): other hosts keep copies of the service's data. "
@@ -593,7 +601,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "docker_socket": Supported(
             "`cluster`: the mount of Docker's socket becomes a read-only socket that shows a "
-            "[reverse proxy](../operating/proxies.md) the containers on all hosts. Default: `engine`."
+            "[reverse proxy](../operating/proxies.md#your-own-proxy) the containers on all hosts. `engine`: it stays "
+            "the socket of the host's engine. Default: `cluster` for Traefik and caddy-docker-proxy, and `engine` for "
+            "other programs."
         ),
         "routing_labels": Supported(
             "Prefixes of the labels that such a proxy sees for this service, besides `traefik.` and `caddy`."
