@@ -93,6 +93,7 @@ class Host:
     - ``public_key``: the node key for which that driver was made.
     - ``lacks_network``: the host does not support private networks.
     - ``fences``: the fences in its kernel, by ID.
+    - ``lacking``: the IP addresses, devices and paths that it says it does not have, when asked for a service's needs.
     - ``subnets``: those in which it can hold a floating address. ``floating``: when each one expires, on its clock.
     """
 
@@ -157,6 +158,7 @@ class Host:
     fences: dict[str, Fence] = field(default_factory=dict)
     subnets: tuple[str, ...] = ()
     floating: dict[str, float] = field(default_factory=dict)
+    lacking: set[str] = field(default_factory=set)
     projects: Projects = field(default_factory=Projects)
 
     def __post_init__(self) -> None:

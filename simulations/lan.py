@@ -11,6 +11,8 @@ from typing import Any, Final
 
 from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
 from gary.core.io.io_requests import AddressRequest, IoFailure
+from gary.core.nodes.inventory import FindOnHost
+from gary.core.volumes.path_search import salted_hash
 from gary.runtime.base import Container, StartRequest
 from simulations.clock import Clock
 from simulations.host import Host
@@ -61,6 +63,8 @@ class Lan:
         match request:
             case HoldAddress():
                 self._after(host, NETLINK_S, partial(self._hold, host, request, done))
+            case FindOnHost():
+                self._after(host, NETLINK_S, partial(self._find, host, request, done))
             case CheckAddress():
                 self._after(host, 2 * PROBE_S, partial(self._check, host, request, done))
             case _:
@@ -98,6 +102,10 @@ class Lan:
     def _check(self, host: Host, request: CheckAddress, done: Done) -> None:
         rival = request.is_on_lan and _is_in_subnet(host, request.address) and self._rival(host, request.address)
         done(f"another machine uses it (MAC address {rival})" if rival else "")
+
+    def _find(self, host: Host, request: FindOnHost, done: Done) -> None:
+        lacking = {salted_hash(request.salt, each) for each in host.lacking}
+        done(tuple(lacking.isdisjoint(need[1:]) for need in request.needs))
 
     def _release(self, host: Host, address: str, done: Done) -> None:
         host.floating.pop(address, None)

@@ -52,6 +52,7 @@ from gary.core.nodes.advertising import Advertising, Settings
 from gary.core.nodes.agent_restart_grace import WAIT_S, AgentRestartGrace
 from gary.core.nodes.cluster import Cluster, NodeChange
 from gary.core.nodes.drain_progress import has_unmoved_replicas
+from gary.core.nodes.inventory import Inventory
 from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
 from gary.core.storage import stored_records
@@ -175,6 +176,7 @@ class Node:
         self.log_readers: dict[int, LogReader] = {}
         self.joining: Future[JoinFailed | None] | None = None
         self.volumes = Volumes(self.clock, self.tasks)
+        self.inventory = Inventory(self.clock, self.tasks, self.random_hex)
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )

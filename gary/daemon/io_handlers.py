@@ -62,6 +62,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     # Networks
     "ApplyNetwork": "networks.apply",
     "AnswerNames": "networks.answer_names",
+    "ReconnectContainer": "networks.reconnect",
     "ProbeTunnel": "networks.probe_tunnel",
     "FindRouteLimits": "networks.find_route_limits",
     "WatchPaths": "networks.watch_paths",
@@ -70,6 +71,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "ReleaseAddress": "addresses.release",
     "HoldAddress": "addresses.hold",
     "CheckAddress": "addresses.check",
+    "FindOnHost": "needs.find",
     "ServeSockets": "sockets.update",
     "ReadServedCertificates": "served_certificates.read",
     # Images and mounted files
@@ -88,10 +90,12 @@ HANDLERS: Final[Mapping[str, str]] = {
     "Search": "files.search",
     "SearchShared": "files.search",
     "KeepFiles": "files.keep",
+    "ListUpload": "files.list_upload",
     # Data and its copies
     "CheckReplicationHost": "data.check_replication",
     "TryFeatures": "data.try_features",
     "PrepareMounts": "data.prepare_mounts",
+    "InspectUpload": "data.inspect_upload",
     "InspectDirectories": "directories.inspect",
     "FindData": "data.find",
     "CountCopied": "data.count_copied",
@@ -176,6 +180,12 @@ class IoHandlers:
         from gary.daemon.networks import floating_addresses
 
         return floating_addresses
+
+    @cached_property
+    def needs(self) -> ModuleType:
+        from gary.daemon.containers import host_needs
+
+        return host_needs
 
     @cached_property
     def directories(self) -> DirectoryInspector:

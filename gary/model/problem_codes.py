@@ -10,10 +10,13 @@ class ProblemCode(StrEnum):
     UNREACHABLE = "unreachable"
     PORT_CLOSED = "port_closed"
     NETWORK_FULL = "network_full"
+    NO_NETWORK = "no_network"
     NO_VIRTUAL_ADDRESS = "no_virtual_address"
     RUN_OVERDUE = "run_overdue"
     ADDRESS_FAILING = "address_failing"
     ADDRESS_NOT_HELD = "address_not_held"
+    ADDRESS_MISSING = "address_missing"
+    LOOPBACK_PORT_MOVED = "loopback_port_moved"
     NODE_NOT_RESPONDING = "node_not_responding"
     NODE_TOO_OLD = "node_too_old"
     OUT_OF_MEMORY = "out_of_memory"
@@ -46,6 +49,7 @@ class ProblemCode(StrEnum):
     REPLICATION_INCOMPLETE = "replication_incomplete"
     BACKUP_FAILED = "backup_failed"
     BACKUP_OVERDUE = "backup_overdue"
+    BACKUPS_ELSEWHERE = "backups_elsewhere"
     CERTIFICATE_MISSING = "certificate_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     CERTIFICATE_EXPIRED = "certificate_expired"
@@ -98,6 +102,8 @@ _KINDS: dict[str, ProblemKind] = {
     # These name the likely cause of other problems. The application may not have noticed them.
     ProblemCode.OUT_OF_MEMORY: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.DISK_SATURATED: ProblemKind(degrades=False, is_warning=True),
+    # It is only a guess that a program on the former host uses the port.
+    ProblemCode.LOOPBACK_PORT_MOVED: ProblemKind(degrades=False, is_warning=True, is_logged=True),
     # It is only a guess that those files matter.
     ProblemCode.WRITES_OUTSIDE_MOUNTS: ProblemKind(degrades=False, is_warning=True, check="data", is_logged=True),
     # Clients are served, but the loss of a host would cost more than the file allows.
@@ -105,6 +111,7 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.COPY_LATE: ProblemKind(degrades=False, check="replication"),
     ProblemCode.BACKUP_FAILED: ProblemKind(degrades=False, check="backups"),
     ProblemCode.BACKUP_OVERDUE: ProblemKind(degrades=False, check="backups"),
+    ProblemCode.BACKUPS_ELSEWHERE: ProblemKind(degrades=False, check="backups", is_logged=True),
     # The loss would still be within what the file allows.
     ProblemCode.COPIES_BEHIND: ProblemKind(degrades=False, is_warning=True, check="replication"),
     # A small cluster, or one with a host under maintenance, has these for good reasons.

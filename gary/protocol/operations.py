@@ -47,6 +47,7 @@ if TYPE_CHECKING:
         reports,
         routing,
         status,
+        uploads,
         usage,
         volumes,
     )
@@ -469,6 +470,9 @@ _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests"
 CHECK_ADDRESSES: Operation[deploy.CheckAddressesReply] = Operation(
     "check_addresses", {_NODE: "deploy.address_check:answer_check"}, "", *_SALTED
 )
+CHECK_NEEDS: Operation[nodes.CheckNeedsReply] = Operation(
+    "check_needs", {_NODE: "nodes.inventory:answer"}, "", _SALTED[0], Field("needs", array)
+)
 CHECK_REPLICATION: Operation[deploy.CheckReplicationReply] = Operation(
     "check_replication", {_NODE: "deploy.host_check:answer_check"}
 )
@@ -480,6 +484,21 @@ MEASURE_LIVE: Operation[drills.MeasureLiveReply] = Operation(
 )
 SEARCH_PATHS: Operation[deploy.SearchPathsReply] = Operation(
     "search_paths", {_NODE: "volumes.mounts.path_search:Searches.answer"}
+)
+_UPLOAD = (Field("path", lines(4096)), Field("imprint", text(128)), Field("files", mapping, None))
+LEFT_EDITS: Operation[uploads.LeftEditsReply] = Operation(
+    "left_edits",
+    {_DEPLOY: "volumes.mounts.left_edits:left_edits"},
+    f"{_POST}/edits",
+    *_UPLOAD,
+    Field("identity", text(128), None),
+    traits=_NO_EVENT,
+)
+INSPECT_UPLOAD: Operation[uploads.InspectUploadReply] = Operation(
+    "inspect_upload", {_MEMBER: "volumes.mounts.edit_search:inspect"}, "", *_UPLOAD, Field("may_be_larger", flag, False)
+)
+LIST_UPLOAD: Operation[uploads.ListUploadReply] = Operation(
+    "list_upload", {_MEMBER: "volumes.mounts.left_edits:list_upload"}, "", Field("digest", text(128))
 )
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
 SEARCH_PROJECT: Operation[deploy.SearchProjectReply] = Operation(

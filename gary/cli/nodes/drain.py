@@ -42,7 +42,8 @@ def drain(
 
     Each replacement is healthy before the old container stops. Replicas of global services stop, and running jobs
     finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed,
-    unless you add --move-data.
+    unless you add --move-data. So do replicas with only loopback ports, and those that need an address, a device or a
+    path that no other host has.
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """
@@ -60,6 +61,8 @@ def drain(
     staying += [f"  those of deployment {id!s:.8}, to which you have no access" for id in result.get("withheld", ())]
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
+    if anchored := [f"  {row['application']}/{row['slot']}: {row['reason']}" for row in result.get("anchored", ())]:
+        print_stdout("these replicas need that host, and stay there:", *anchored)
     print_warnings(result.get("warnings", ()))
 
 

@@ -1,16 +1,18 @@
 """``gary move``: move a replica and its data to another host."""
 
+import time
 from typing import Annotated
 
 import typer
 
 from gary.cli.connection.client import Client
-from gary.cli.exit_codes import BadInput
+from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.options import AsJson, Yes, client, split_service
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_result, print_stdout
+from gary.cli.terminal import confirm, print_json, print_result, print_stdout, progress_message
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 _FORCE_QUESTION = (
     "The target may already run the service. If it does, both hosts run it until they reach each other, and what it "
@@ -23,7 +25,7 @@ def move(
     context: typer.Context,
     name: Annotated[
         str,
-        typer.Argument(metavar="APP/SERVICE[/INDEX]", help="Service or replica with data, such as shop/db."),
+        typer.Argument(metavar="APP/SERVICE[/INDEX]", help="Service or replica, such as shop/db."),
     ],
     to: Annotated[
         str, typer.Option("--to", metavar="NODE", help="Move it to this node. By default, Gary chooses one.")
@@ -42,7 +44,8 @@ def move(
 
     The volumes and writable bind mounts are copied while the service runs. Then it is stopped, the rest is copied, and
     it starts on the target. Services that share the data move with it. The old data stays until you remove it.
-    Replicated data is moved as snapshots, by default to a host that already has a copy.
+    Replicated data is moved as snapshots, by default to a host that already has a copy. A service without data
+    can be moved if it has only loopback ports, which otherwise keep it on its host.
 
     The move continues if this command is interrupted. Run it again to see the progress.
     """
@@ -65,7 +68,14 @@ def _move(agent: Client, app: str, slot: str, to: str, *, is_dry_run: bool, wait
 
     state = begin_move(agent, app, slot, to, is_dry_run=is_dry_run)
     if "id" not in state:
-        print_result(state, f"{slots_of(state)} is already on {state['to']}", as_json=as_json)
+        if state["step"] == "unchanged":
+            print_result(state, f"{slots_of(state)} is already on {state['to']}", as_json=as_json)
+            return
+        if waits:
+            _await_handover(agent, app, slot, state["to"])
+        verb = "moved" if waits else "would move" if is_dry_run else "moving"
+        line = f"{verb} {slots_of(state)} of {app} from {state['from']} to {state['to']}"
+        print_result({**state, "step": "done"} if waits else state, line, as_json=as_json)
         return
     if not as_json:
         print_stdout(*plan_lines(app, state))
@@ -75,6 +85,18 @@ def _move(agent: Client, app: str, slot: str, to: str, *, is_dry_run: bool, wait
             print_stdout(*result_lines(app, state))
     if as_json:
         print_json(state)
+
+
+def _await_handover(agent: Client, app: str, slot: str, to: str) -> None:
+    """Wait until a replica without data runs only on ``to``. Raises ``NotConverged``."""
+    from gary.cli.volumes.move_steps import POLL_S, START_S_MAX
+
+    until = time.monotonic() + START_S_MAX
+    with progress_message(f"starting on {to}"):
+        while agent.call(ops.MOVE, app=app, slot=slot, to=to, dry_run=True)["step"] != "unchanged":
+            if time.monotonic() >= until:
+                raise NotConverged(f"{slot} has not moved to {to} yet; see '{shell_command('gary status {}', app)}'")
+            time.sleep(POLL_S)
 
 
 def _cancel(agent: Client, app: str, slot: str, *, is_forced: bool, waits: bool, as_json: bool) -> None:

@@ -24,15 +24,7 @@ def plan_lines(app: str, move: MoveRow) -> list[str]:
         *([_replicated_line(move)] if move.get("is_replicated") else []),
         *(f"  {_name(row)}: {format_size(row['size_bytes'])}" for row in move["data"]),
         *(f"  not copied: {row['name']} of {row['slot']}, because {row['reason']}" for row in move["left_out"]),
-        *([_backup_line(move, directory)] if (directory := move.get("backup_directory")) else []),
     ]
-
-
-def _backup_line(move: MoveRow, directory: str) -> str:
-    return (
-        f"  not copied: the backups in {directory}; unless {move['to']} mounts the same storage there, backups and "
-        f"restores fail until you copy that directory from {move['from']}"
-    )
 
 
 def _replicated_line(move: MoveRow) -> str:

@@ -18,12 +18,14 @@ from gary.core.commands.doctor.findings import format_duration
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.initial_contents import shown_size
-from gary.core.deployments.backups.backup_history import backup_of
+from gary.core.deployments.backups.backup_history import backup_of, backup_writer
 from gary.core.deployments.backups.lineage_records import Lineage
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, ResticSnapshot
 from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.problem_codes import ProblemCode
 from gary.spec import Backup
 from gary.spec.repositories import Backend, backend_of
 from gary.text.shell_commands import shell_command
@@ -80,12 +82,23 @@ def backup_settings(deployment: Deployment) -> Backup:
     return backup
 
 
-def check_reachable(here: CommandedNode, backup: Backup, deployment: Deployment | None) -> None:
-    """Send the client to the host that writes the application's directory repository, if that is another one."""
+def check_reachable(
+    here: CommandedNode, backup: Backup, deployment: Deployment | None, *, restores: bool = False
+) -> None:
+    """Send the client to the host with the application's directory repository, if that is another one.
+
+    A restore is refused if a failover has taken the data away from that host.
+    """
     own = None if deployment is None else backup_of(deployment.state)
     if deployment is None or own is None or own.repository != backup.repository:
         return
-    node = coordinator(deployment.state, deployment.view())
+    state, view = deployment.state, deployment.view()
+    node = coordinator(state, view)
+    for each in (
+        each for each in state.data_findings if (each.node, each.code) == (node, ProblemCode.BACKUPS_ELSEWHERE)
+    ):
+        if restores or (node := backup_writer(state)) not in live_members(state, view):
+            raise CommandError(ErrorCode.CONFLICT, f"cannot use the backups of {state.name}: {each.cause}", each.fix)
     if node != here.node and backend_of(own.repository) is Backend.DIRECTORY:
         message = f"the repository is a directory on {here.cluster.display_name(node)}"
         found = {"deployment": deployment.id, "holders": command_recipients(here, (node,))}

@@ -29,6 +29,7 @@ from gary.core.networks.floating.manager import AddressManager
 from gary.core.networks.networking import Networking
 from gary.core.nodes.advertising import Advertising, Settings
 from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.inventory import Inventory
 from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
 from gary.core.storage.enrolment import Enrolment
@@ -79,6 +80,7 @@ class CommandedNode(Protocol):
     advertising: Advertising
     enrolment: Enrolment
     engines: Engines
+    inventory: Inventory
     failures: Failures
     volumes: Volumes
     standing: TrustState

@@ -70,7 +70,7 @@ def _problems(here: CommandedNode, deployment: Deployment, surveys: Sequence[Sur
     suspects = {member.node for member in members if member.status is Status.SUSPECT}
     groups = [*map(GroupJson(here, deployment).health, surveys)] if surveys else here.replicator.health(deployment.id)
     view = deployment.view()
-    plan = partial(advertised_relocations, here.cluster, here.networks, state, view)
+    plan = partial(advertised_relocations, here, state, view)
     return problems(
         state, view, here.cluster.paths, names, here.clock.wall_s(), suspects, groups, plan, here.cluster.room
     )

@@ -28,6 +28,7 @@ from gary.core.io.io_requests import IoFailure, IoRequests
 from gary.core.messaging.outbox import Outbox
 from gary.core.nodes.advertising import Advertising, Settings
 from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.inventory import Inventory
 from gary.core.storage.enrolment import Enrolment
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
@@ -260,6 +261,7 @@ class MemberNode(Protocol):
     cluster: Cluster
     conditions: Conditions
     engines: Engines
+    inventory: Inventory
     failures: Failures
     outbox: Outbox
     questions: IoRequests

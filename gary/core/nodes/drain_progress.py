@@ -1,4 +1,4 @@
-"""The progress of draining this node: which replicas must still move, and which stay because of their data."""
+"""The progress of draining this node: which replicas must still move, and which stay because of their data or needs."""
 
 from __future__ import annotations
 
@@ -38,6 +38,17 @@ def staying_slots(deployments: Iterable[Deployment]) -> list[LocalSlot]:
         LocalSlot(deployment, slot)
         for deployment in _without_drills(deployments)
         for slot in deployment.handover.staying_slots(deployment.state)
+    ]
+
+
+def anchored_slots(deployments: Iterable[Deployment], node: NodeId) -> list[tuple[LocalSlot, str]]:
+    """Return the slots without data that a drain leaves on ``node``, by application, each with the reason."""
+    return [
+        (LocalSlot(each, own.slot), reason)
+        for each in _without_drills(deployments)
+        for own in each.state.promises_of(node)
+        if own.reason_code is not ReasonCode.COMPLETED and not each.handover.is_stateful(each.state, own.slot)
+        if (reason := each.handover.anchors.reason_to_stay(each.state, own.slot))
     ]
 
 

@@ -38,7 +38,7 @@ ROLLBACK_S = 5.0
 def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts that every member can see."""
     id, state, view = deployment.id, deployment.state, deployment.view()
-    names, plan = here.cluster.display_name, partial(advertised_relocations, here.cluster, here.networks, state, view)
+    names, plan = here.cluster.display_name, partial(advertised_relocations, here, state, view)
     paths, now_s = here.cluster.paths, here.clock.wall_s()
     for problem in problems(state, view, paths, names, now_s, relocations=plan, room_of=here.cluster.room):
         has_own_alert = not problem.degrades or problem.code == ProblemCode.SECOND_INSTANCE

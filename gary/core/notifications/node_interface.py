@@ -11,6 +11,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.events import EventLog
 from gary.core.networks.networking import Networking
 from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.inventory import Inventory
 from gary.core.nodes.losses import Losses
 from gary.core.replication.manager import ReplicationManager
 from gary.core.storage.tombstones import Tombstones
@@ -29,6 +30,7 @@ class NotifyingNode(Protocol):
     tasks: Tasks
     swim: Swim
     cluster: Cluster
+    inventory: Inventory
     deployments: dict[DeploymentId, Deployment]
     tombstones: Tombstones
     losses: Losses

@@ -12,6 +12,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.scheduling.grades import Fitness
 from gary.core.deployments.scheduling.memory_needs import group_need
+from gary.core.deployments.scheduling.suitability import lack_of_needs
 from gary.core.deployments.volumes.data_mounts import data_left_behind, data_mounts, written_in_any_spec
 from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.deployments.volumes.data_places import all_copies
@@ -476,6 +477,8 @@ class Participant:
             return uncopied
         if self.record.home != here.node and (conflict := port_conflict(self.state, self.slots, here.node)):
             return conflict
+        if self.record.home != here.node and (lack := lack_of_needs(here, self.state, self.slots, here.node)):
+            return lack
         is_newcomer = self.state.memory_use and here.node not in (self.record.home, self.record.successor)
         if is_newcomer and here.advertising.room().is_exhausted_by(group_need(self.state, self.slots)):
             return EXHAUSTED

@@ -117,9 +117,21 @@ class LeaveReply(TypedDict):
     message: str
 
 
+class CheckNeedsReply(TypedDict):
+    """Whether the host has each need, or None if it cannot tell."""
+
+    found: list[bool | None]
+
+
 class StayingSlot(TypedDict):
     application: str
     slot: str
+
+
+class AnchoredSlot(StayingSlot):
+    """A replica without data that a drain leaves on its host."""
+
+    reason: str
 
 
 class StayingReply(TypedDict):
@@ -145,6 +157,7 @@ class DrainReply(TypedDict):
     drained: bool
     warnings: NotRequired[list[str]]
     staying: NotRequired[list[StayingSlot]]
+    anchored: NotRequired[list[AnchoredSlot]]
     withheld: NotRequired[list[Location | str]]
 
 
@@ -156,6 +169,7 @@ class DrainNodeReply(TypedDict, total=False):
     is_done: bool
     is_stranded: bool
     staying: list[StayingSlot]
+    anchored: list[AnchoredSlot]
     withheld: list[str]
     warnings: list[str]
     obstacles: list[str]

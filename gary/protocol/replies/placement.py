@@ -25,6 +25,9 @@ class ServiceFacts(Suitability):
     host_ports: list[list[int | str]]
     per_node_max: int
     spread: list[str]
+    lacking: NotRequired[dict[str, str]]
+    """What each host lacks for it, such as "the address 10.0.0.2". These hosts are ``unsuitable`` too."""
+    loopback_ports: NotRequired[list[str]]
 
 
 class AddressFacts(Suitability):

@@ -81,8 +81,6 @@ class MoveMethod(TypedDict):
     kind: NotRequired[str]
     kept: NotRequired[str | None]
     has_copy: NotRequired[bool]
-    backup_directory: NotRequired[str]
-    """The repository, if it is a directory. Only the reply to ``gary move`` has it."""
 
 
 class MoveRow(OperationState, MoveMethod):
@@ -98,9 +96,9 @@ class PendingMove(ForSlots):
 
 @final
 class NeedlessMove(ForSlots, Route):
-    """The data is already on the given target."""
+    """No data needs to move: the replica is already on the target (``unchanged``), or has only loopback ports."""
 
-    step: Literal["unchanged"]
+    step: Literal["unchanged", "planned", "starting"]
 
 
 MoveReply = MoveRow | PendingMove | NeedlessMove

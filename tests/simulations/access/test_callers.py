@@ -17,7 +17,7 @@ from tests.simulations.support import app, asked, cluster_of, long, replace_with
 _VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
-    rollback run scale secret start start_run stop
+    left_edits rollback run scale secret start start_run stop
 """
 _ADMIN = (
     f"{_DEPLOY} accept drill grant grant_role promote read_backup release remove remove_snapshot restore "
@@ -33,7 +33,7 @@ _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
-    check_grant earlier_images end_left_groups export_left_data report_left_data search_data share_losses
+    check_grant check_needs earlier_images end_left_groups export_left_data report_left_data search_data share_losses
 """
 PERMITTED = {
     "socket": f"""
@@ -58,10 +58,11 @@ PERMITTED = {
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
         measure_live report resolve_run run run_backup snapshot_ticket start_run accept_findings
+        inspect_upload list_upload
     """,
 }
 ROLES = [str(role) for role in Role]
-AFTER_0_17 = {"earlier_images", "layer_files"}
+AFTER_0_17 = {"check_needs", "earlier_images", "inspect_upload", "layer_files", "left_edits", "list_upload"}
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
 )

@@ -45,7 +45,6 @@ from simulations.host import Host
 from tests.simulations.disk_changes import delete
 from tests.simulations.images.test_content import ONE
 from tests.simulations.replicated import OFTEN
-from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import Safely, cluster_of, is_whole, settled
 
 pytestmark = pytest.mark.long
@@ -568,10 +567,3 @@ def test_missing_data_fails_a_backup_and_a_restore_brings_it_back(service: Servi
     it.restore()
     it.until(lambda: it.status()["state"] == "whole")
     assert [each["code"] for each in it.status()["other_problems"]] == ["backup_failed"]
-
-
-@pytest.mark.parametrize("repository", ["/srv/backups", ADDRESS])
-def test_the_plan_of_a_move_says_that_backups_in_a_directory_stay_behind(repository: str) -> None:
-    it = Site(shop(DB, repository=repository))
-    code, plan = run_gary(it.cluster, it.member, "move", "shop/db", "--dry-run")
-    assert (code, "not copied: the backups in /srv/backups;" in plan) == (0, repository != ADDRESS)

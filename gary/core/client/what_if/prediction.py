@@ -260,6 +260,8 @@ class _Application:
                     else "it waits for its host"
                 )
                 yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.RELEASE)
+            elif not row["places"] and (lack := self._lack_of_all(slot)):
+                yield Prediction(self._name, slot, Outcome.STAYS_DOWN, f"no other host has {lack}")
             elif all(node in self._unwritable for node in self._members):
                 reason = "the other nodes that store the application cannot write to their disks"
                 yield Prediction(self._name, slot, Outcome.STAYS_DOWN, reason)
@@ -267,6 +269,16 @@ class _Application:
                 stateless.append(row)
         if stateless:
             yield from self._placed(stateless)
+
+    def _lack_of_all(self, slot: Slot) -> str:
+        """Return what the surviving hosts lack for ``slot``, unless one of them has all that it needs."""
+        lacking = self._services[service_of(slot)].get("lacking", {})
+        is_nowhere = all(node in lacking for node in self._rooms)
+        return " and ".join(sorted({lacking[node] for node in self._rooms})) if is_nowhere else ""
+
+    def _lost_ports(self, slot: Slot) -> str:
+        ports = self._services[service_of(slot)].get("loopback_ports")
+        return f"programs on its old host lose {', '.join(ports)}" if ports else ""
 
     def _fate(self, group: ReplicatedFacts) -> Fate:
         """Decide once for each group, before its replicas take memory from their new host."""
@@ -305,6 +317,7 @@ class _Application:
             return Prediction(self._name, slot, Outcome.MOVES, "its data has just moved there", group["home"])
         self._occupy(best.node, slot)
         fault = best.fitness.reason if best.fitness.grade is Grade.FAULTY else ""
+        fault = _joined(fault, self._lost_ports(slot))
         if not has_data:
             return Prediction(self._name, slot, Outcome.MOVES, _joined(NO_DATA, fault), best.node)
         return Prediction(self._name, slot, Outcome.FAILS_OVER, fault, best.node, age_s, data_from=newest.node)
@@ -324,7 +337,7 @@ class _Application:
             if target := targets.get(slot := row["slot"]):
                 self._occupy(target, slot)
                 fault = fault_on(target, self._services[service_of(slot)]).reason
-                notes = "it starts with empty volumes" if row["has_data"] else "", fault
+                notes = "it starts with empty volumes" if row["has_data"] else "", fault, self._lost_ports(slot)
                 yield Prediction(self._name, slot, Outcome.MOVES, _joined(*notes), target)
             else:
                 reasons = sorted(set(result.declined[slot].values()))

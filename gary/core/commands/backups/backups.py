@@ -135,7 +135,7 @@ class Repositories:
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid restore: it names no backup", "use 'gary restore'")
         check_backup_secret(spec, command)
         _check_restorable(here, name, deployment)
-        check_reachable(here, spec.backup, deployment)
+        check_reachable(here, spec.backup, deployment, restores=True)
         if deployment is not None:
             check_name_available(deployment, spec, command)
             await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.

@@ -15,6 +15,7 @@ from gary.core.commands.deploy.global_limit import check_global_limit
 from gary.core.commands.deploy.host_check import host_warnings
 from gary.core.commands.deploy.letter_case import check_letter_case
 from gary.core.commands.deploy.mount_planning import plan_data
+from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.deploy.new_data import check_deploy_may_create_data
 from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.node_interface import CommandedNode
@@ -68,6 +69,11 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         check_letter_case(spec, rooms)
         await check_deploy_may_create_data(here, command, spec)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
+        state = State() if (deployment := still_to_deploy(here, spec.name, granted)) is None else deployment.state
+        seeding.notes += await check_needs(here, state, spec, is_dry_run=command.has_flag("dry_run"))
+        if state.effective != (deployment.state.effective if deployment else None):
+            message = f"cannot deploy {spec.name}: the deployment changed while the hosts were checked"
+            raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
 
     async def store(command: Command) -> tuple[Spec, DeployReply]:
         deployment = still_to_deploy(here, spec.name, granted)

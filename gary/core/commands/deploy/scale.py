@@ -8,6 +8,7 @@ from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.mount_planning import _grouped
+from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.deployment import Deployment
@@ -37,4 +38,8 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
         )
     if ungrouped:
         spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
+    await check_needs(here, state, spec)
+    if deployment.state.effective != state.effective:
+        message = f"cannot scale {state.name}: the deployment changed while the hosts were checked"
+        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
     return await change(here, deployment, spec, command)

@@ -18,11 +18,19 @@ from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.core.commands.nodes.stuck_handovers import explain_stuck, memory_obstacles
+from gary.core.commands.peers import REPLY_WAIT_S
 from gary.core.commands.preconditions import check_not_expelled, is_peer, may_view
 from gary.core.commands.replication.node_removal import groups_without
 from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
-from gary.core.nodes.drain_progress import LocalSlot, needs_another_node, staying_slots, unfinished_slots
+from gary.core.deployments.scheduling.slot_needs import needs_of
+from gary.core.nodes.drain_progress import (
+    LocalSlot,
+    anchored_slots,
+    needs_another_node,
+    staying_slots,
+    unfinished_slots,
+)
 from gary.core.storage.stored_records import put_drained
 from gary.core.tasks import TimedOut, wait_for
 from gary.model.errors import CommandError, ErrorCode
@@ -114,6 +122,8 @@ def _with_staying(here: CommandedNode, reply: DrainReply, report: DrainNodeReply
     if warnings := report.get("warnings"):
         reply["warnings"] = warnings
     reply["staying"] = report.get("staying", [])
+    if anchored := report.get("anchored"):
+        reply["anchored"] = anchored
     reply["withheld"] = [{"deployment": id, "holders": holders} for id in report.get("withheld", ())]
     return reply
 
@@ -152,6 +162,12 @@ class Draining:
                 "if the CA was just rotated, try again in a few seconds",
             )
         here.advertising.drain_polled()
+        if wanted:
+            states = [each.state for each in here.deployments.values()]
+            needs = {
+                need for each in states for own in each.promises_of(here.node) for need in needs_of(each, [own.slot])
+            }
+            await here.inventory.check(list(here.cluster.alive), sorted(needs), REPLY_WAIT_S)
         if wanted is not None:
             await wait_for(here.persist, [put_drained(is_drained=wanted)])
             self._replication = None
@@ -183,6 +199,12 @@ class Draining:
         hidden = "a replicated service of another application cannot run"
         outages = sorted({group.outage if may_see(group.deployment) else hidden for group in stopped})
         report["warnings"] = [f"while {here.settings.name} is down, {outage}" for outage in outages]
+        anchored = anchored_slots(deployments, here.node)
+        report["anchored"] = [
+            {**_describe(local), "reason": why} for local, why in anchored if may_see(local.deployment)
+        ]
+        if not all(may_see(local.deployment) for local, _ in anchored):
+            report["warnings"].append(f"replicas of other applications need {here.settings.name}, and stay there")
         named = [local for local in unfinished if may_see(local.deployment)]
         report["obstacles"] = [line for local in named for line in memory_obstacles(here, local)]
         if command["explain"] and named:

@@ -20,6 +20,7 @@ from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.scheduling.handover import has_replacement
 from gary.core.deployments.scheduling.rebalancing import Relocation, Rooms, advertised_relocations, violations
+from gary.core.deployments.scheduling.slot_needs import all_needs
 from gary.core.tasks import TimedOut
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, service_of
@@ -41,6 +42,7 @@ PLANNED_MAX = 100
 
 
 async def rebalance(here: CommandedNode, command: Command[Progress], deployment: Deployment) -> RebalanceReply:
+    await here.inventory.check(list(here.cluster.alive), all_needs(deployment.state))
     if command.has_flag("dry_run"):
         planned = list(islice(_plan(here, deployment, ()), PLANNED_MAX + 1))
         moves = [row for move in planned[:PLANNED_MAX] for row in _rows(here, move, move.target)]
@@ -101,7 +103,7 @@ def _rooms(here: CommandedNode, nodes: Sequence[NodeId]) -> Rooms:
 
 
 def _plan(here: CommandedNode, deployment: Deployment, skipped: Sequence[Slot]) -> Iterator[Relocation]:
-    return advertised_relocations(here.cluster, here.networks, deployment.state, deployment.view(), skipped)
+    return advertised_relocations(here, deployment.state, deployment.view(), skipped)
 
 
 def _rows(here: CommandedNode, move: Relocation, target: NodeId) -> list[MovedSlot]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import REPLY_WAIT_S
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_held
@@ -25,6 +26,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.memory_needs import memory_need
 from gary.core.deployments.scheduling.placement import per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.slot_needs import all_needs, needs_of
 from gary.core.deployments.scheduling.suitability import fault_fitness, incompatibility
 from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.deployments.volumes.data_places import stored_data
@@ -51,6 +53,7 @@ if TYPE_CHECKING:
 
 async def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> PlacementReply:
     check_is_application(deployment)
+    await here.inventory.check(list(here.cluster.alive), all_needs(deployment.state), REPLY_WAIT_S)
     surveys = await survey_held(here, deployment)
     state, view = deployment.state, deployment.view()
     return {
@@ -72,6 +75,9 @@ def _service(here: CommandedNode, state: State, view: ClusterView, service: Serv
     needed, unsuitable = requirement(service), dict[str, list[NodeId]]()
     faults = {node: fault_fitness(view, node, service) for node in sorted(view.faults)}
     unable = {node: fault for node, (grade, fault) in faults.items() if grade is Grade.UNABLE}
+    needs = needs_of(state, [f"{service.name}/1"])
+    lacking = {node: lack for node in sorted(view.alive) if (lack := here.inventory.lack(node, needs))}
+    unable |= {node: lack.refusal for node, lack in lacking.items()}
     for node in sorted(view.alive):
         if (room := here.cluster.room(node)) is None:
             continue
@@ -90,6 +96,8 @@ def _service(here: CommandedNode, state: State, view: ClusterView, service: Serv
         "spread": list(service.spread),
         "unsuitable": unsuitable,
         "faults": _faults(faults),
+        "lacking": {node: str(lack) for node, lack in lacking.items()},
+        "loopback_ports": state.loopback_ports.get(service.name, []),
     }
 
 

@@ -1,4 +1,4 @@
-"""Handles ``gary accept``, which ends the problems about missing, replaced or abandoned data, or low memory."""
+"""Handles ``gary accept``, which ends the problems about lost or replaced data, low memory or moved ports."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.slot_names import find_slot
+from gary.core.commands.volumes.loopback_moves import accept_host
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.memory_needs import waiver
 from gary.core.deployments.volumes.data_moves import services_of
@@ -33,6 +34,8 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
     slot = find_slot(state, deployment.view(), names, service, replica)
     if command.has_flag("low_memory"):
         return await _accept_low_memory(here, command, deployment, slot)
+    if not command.has_flag("empty") and (accepted := await accept_host(here, command, deployment, slot)):
+        return accepted
     reporting = (each.node for each in state.data_findings if each.slot == slot)
     nodes = (*reporting, *where(state, slot), *(each.node for each in state.active_promises.get(slot, ())))
     if not nodes:

@@ -11,18 +11,21 @@ from typing import TYPE_CHECKING, TypeVar
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
-from gary.core.commands.peers import ask_all, forward
+from gary.core.commands.peers import REPLY_WAIT_S, ask_all, forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.handovers import begin_handover, cancel_handover, handover_rows, replicated_group
 from gary.core.commands.replication.survey import survey
+from gary.core.commands.volumes.loopback_moves import move_stateless
 from gary.core.commands.volumes.move_json import move_row
-from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.scheduling.assignment import assignment_of
-from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.loopback_hosts import loopback_slots
+from gary.core.deployments.scheduling.slot_needs import backup_needs, needs_of
+from gary.core.deployments.volumes.home_nodes import home_of, is_stateful
 from gary.core.deployments.volumes.move_records import DataMove
 from gary.core.images.tickets import TicketOwner
 from gary.core.io.data_requests import CheckDataHost, CountCopied
@@ -33,7 +36,6 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.spec import Mode
-from gary.spec.repositories import Backend, backend_of
 from gary.transfer.base import Ticket
 
 if TYPE_CHECKING:
@@ -67,6 +69,8 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
             message = f"{slot} is already being moved to {names(running.target)}"
             raise CommandError(ErrorCode.CONFLICT, message, "wait for that move, or end it with --cancel")
         return _row(here, deployment, running)
+    if loopback_slots(state, slot) and not is_stateful(state, slot, recorded_anonymous(state)):
+        return await move_stateless(here, command, deployment, slot, to)
     holder = assignment_of(state, deployment.view(), slot).holder
     source = home_of(state, slot) or ("" if holder is None else holder.node)
     if not source:
@@ -76,10 +80,7 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
     if to and to not in here.cluster.alive:
         raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {names(to)} is down", "choose another node")
     arguments = {"slot": slot, "to": to, "dry_run": command.has_flag("dry_run")}
-    begun, backup = await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments), backup_of(state)
-    if "size_bytes" in begun and backup is not None and backend_of(backup.repository) is Backend.DIRECTORY:
-        begun["backup_directory"] = backup.repository
-    return begun
+    return await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments)
 
 
 async def cancel(here: CommandedNode, command: Command, deployment: Deployment) -> MoveRow:
@@ -124,6 +125,8 @@ def _row(
 
 async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> BeginMoveReply:
     slot, to = _slot_named(deployment.state, command["slot"]), command["to"] or ""
+    needs = [*needs_of(deployment.state, [slot]), *backup_needs(deployment.state)]
+    await here.inventory.check([to] if to else list(here.cluster.alive), needs, REPLY_WAIT_S)
     if (group := replicated_group(here, deployment, slot)) is not None:
         return begin_handover(here, group, to, is_dry_run=command["dry_run"])
     if (planned := await here.moves.planner.plan(deployment, slot, to)) is None:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from gary.core.deployments.backups.backup_records import BackupRecord
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import dated
+from gary.model.identity import NodeId
 from gary.spec import Backup
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 
@@ -42,6 +43,15 @@ def last_record(state: State, backup: Backup) -> BackupRecord | None:
         size_bytes=good.size_bytes,
         check=max(record.check for record in found),
     )
+
+
+def backup_writer(state: State) -> NodeId:
+    """Return the node that has coordinated the last complete backup, or an empty string. Later records repeat it."""
+    backup = backup_of(state)
+    if backup is None or (last := last_record(state, backup)) is None or not last.good:
+        return ""
+    records = (each for each in state.backups if (each.repository, each.good) == (last.repository, last.good))
+    return min(records, key=lambda record: (bool(record.failure), record.at_s)).node
 
 
 def is_in_future(time_s: float, now_s: float) -> bool:

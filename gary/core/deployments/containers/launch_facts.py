@@ -26,6 +26,7 @@ from gary.core.deployments.volumes.data_check import missing_data
 from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Service
+from gary.spec.host_needs import address_needs
 
 
 class SlotQueries(Protocol):
@@ -145,6 +146,16 @@ class LaunchFacts:
     def objection(self) -> str:
         """Why this host cannot run or connect the container."""
         return reason_to_decline(self.id, self.here, self.state, self.service, is_bound=True)
+
+    @cached_property
+    def missing_address(self) -> str:
+        """Why this host cannot publish the container's ports."""
+        lack = self.here.inventory.lack(self.here.node, sorted(address_needs(self.service)))
+        return lack.refusal if lack else ""
+
+    @cached_property
+    def has_unchecked_address(self) -> bool:
+        return self.here.inventory.is_unasked(self.here.node, address_needs(self.service))
 
     @cached_property
     def range_conflict(self) -> str:

@@ -124,6 +124,10 @@ def _take_over(facts: LaunchFacts) -> str:
     return waiting_for("the take-over from Docker Compose" + (error and f": {error}"))
 
 
+def _unchecked_addresses(facts: LaunchFacts) -> str:
+    return waiting_for("a check of the host's addresses") if facts.has_unchecked_address else ""
+
+
 def _expelled(facts: LaunchFacts) -> str:
     return "the node was expelled from the cluster" if facts.is_expelled else ""
 
@@ -151,6 +155,7 @@ RULES = (
     Rule(ObstacleCode.ON_HOLD, Purpose.ONE_OFF, lambda f: ON_HOLD if f.is_on_hold else "", is_failing=True),
     # Another node may do better, so these come before every wait.
     Rule(ObstacleCode.DECLINED, Purpose.LAUNCH | Purpose.UPDATE | Purpose.KEEP, lambda f: f.objection, may_move=True),
+    Rule(ObstacleCode.DECLINED, Purpose.UPDATE, lambda f: f.missing_address, may_move=True),
     Rule(ObstacleCode.NO_RANGE, Purpose.SLOT, lambda f: f.range_conflict, may_move=True),
     Rule(ObstacleCode.CONTENT, Purpose.SLOT, _failing_content, may_move=True),
     Rule(ObstacleCode.DATA, Purpose.SLOT, _failing_data, may_move=True),
@@ -162,6 +167,7 @@ RULES = (
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_stop(f.state, f.slot, f.containers)),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: f.returning_dependency),
     Rule(ObstacleCode.NETWORK, Purpose.UPDATE, lambda f: f.lack_of_address),
+    Rule(ObstacleCode.CONTENT, Purpose.UPDATE, _unchecked_addresses),
     Rule(ObstacleCode.NETWORK, Purpose.LAUNCH, lambda f: f.attached.missing),
     Rule(ObstacleCode.CONTENT, Purpose.LAUNCH | Purpose.UPDATE, lambda f: f.missing_content),
     Rule(ObstacleCode.DATA, Purpose.START, lambda f: f.missing_data),

@@ -31,6 +31,7 @@ network. The facts are decoded into a ``state.State``.
   groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   drills/<node>/<source>                 see ``drill_records``; only by <node>
+  loopbacks/<node>/<slot>                see ``loopback_records``; only by <node>
   memory/<node>/<slot>                   see ``memory_records``; only by <node>
   lineages/<node>                        see ``lineage_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
@@ -77,6 +78,7 @@ from gary.core.deployments.documents.document_entries import (
     HOMES,
     HOSTNAMES,
     LINEAGES,
+    LOOPBACKS,
     MEMBERS,
     MEMORY,
     MOVES,
@@ -146,6 +148,7 @@ from gary.core.deployments.generations.generation_numbers import decode_numberin
 from gary.core.deployments.generations.history_records import decode_history
 from gary.core.deployments.jobs.run_records import decode_runs
 from gary.core.deployments.networks.address_holds import decode_hold
+from gary.core.deployments.scheduling.loopback_records import decode_loopback_host
 from gary.core.deployments.scheduling.memory_records import decode_memory
 from gary.core.deployments.volumes.move_records import (
     decode_move,
@@ -277,6 +280,7 @@ class Document:
             restores=registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw))),
             drills=registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw))),
             lineage=max(registers(LINEAGES, lambda key, raw: decode_lineage(key, unpack(raw))), default=None),
+            loopback_records=registers(LOOPBACKS, lambda key, raw: decode_loopback_host(key, unpack(raw))),
             memory_records=registers(MEMORY, lambda key, raw: decode_memory(key, unpack(raw))),
             endings=registers(ENDINGS, read_terminal_status),
             runs=registers(RUNS, lambda key, raw: decode_runs(key, unpack(raw))),

@@ -22,6 +22,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/findings/<node>             what <node> has found wrong with the data on its host
   meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data
+  meta/loopbacks/<node>/<slot>     the host whose programs may use the slot's loopback ports
   meta/memory/<node>/<slot>        the memory that the slot was measured to use
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
   meta/redeployed/<node>/<instance>/<slot>
@@ -98,6 +99,7 @@ HISTORY = "history"
 HOLDS = "holds"
 HOMES = "homes"
 HOSTNAMES = "hostnames"
+LOOPBACKS = "loopbacks"
 MEMORY = "memory"
 MOVES = "moves"
 NUMBERS = "numbers"

@@ -32,6 +32,7 @@ from gary.core.deployments.documents.document_entries import (
     HOMES,
     HOSTNAMES,
     LINEAGES,
+    LOOPBACKS,
     MEMBERS,
     MEMORY,
     META,
@@ -90,6 +91,7 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
 )
 from gary.core.deployments.networks.routing import encode_routing
+from gary.core.deployments.scheduling.loopback_records import LoopbackHost, encode_loopback_host
 from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
 from gary.core.deployments.updates.update_records import Rollback, UpdateStatus
 from gary.core.deployments.volumes.data_findings import DataFinding, encode_findings
@@ -265,6 +267,9 @@ class Draft:
     def record_hostname(self, record: HostnameRecord) -> None:
         assert record.node == self._node
         self._writes[HOSTNAMES, f"{record.node}/{record.slot}"] = pack([record.turn, record.name])
+
+    def record_loopback_host(self, record: LoopbackHost) -> None:
+        self._writes[LOOPBACKS, f"{self._node}/{record.slot}"] = pack(encode_loopback_host(record))
 
     def record_memory(self, record: MemoryRecord) -> None:
         self._writes[MEMORY, f"{self._node}/{record.slot}"] = pack(encode_memory(record))

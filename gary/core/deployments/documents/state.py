@@ -34,6 +34,7 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
 )
 from gary.core.deployments.networks.network_use import NetworkUse
+from gary.core.deployments.scheduling.loopback_records import LoopbackHost
 from gary.core.deployments.scheduling.memory_records import MemoryRecord
 from gary.core.deployments.updates.update_records import Rollback, Updates, UpdateStage, UpdateStatus
 from gary.core.deployments.volumes.data_findings import DataFinding
@@ -48,6 +49,7 @@ from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, servi
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
+from gary.spec.host_needs import address_needs, host_needs, loopback_ports
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -104,6 +106,7 @@ class State:
     adoptions: frozenset[tuple[Slot, bool]] = frozenset()
     """Whether a slot's anonymous volumes are its data. Only a take-over records that they are not."""
     memory_records: tuple[MemoryRecord, ...] = ()
+    loopback_records: tuple[LoopbackHost, ...] = ()
     adjustments: tuple[Adjustment, ...] = ()
     early_claims: frozenset[Claim] = frozenset()
     """The claims to slots with data that were made in format 1, when containers started without a home record."""
@@ -265,6 +268,24 @@ class State:
     def memory_by_service(self) -> Mapping[str, int]:
         """The most bytes that ``memory_use`` has for a replica of each service."""
         return dict(sorted((service_of(slot), record.used_bytes) for slot, record in self.memory_use.items()))
+
+    @cached_property
+    def loopback_ports(self) -> Mapping[str, list[str]]:
+        """The ports of each service that has only loopback ports."""
+        return {name: ports for name, each in self.services.items() if each.ports and (ports := loopback_ports(each))}
+
+    @cached_property
+    def loopback_hosts(self) -> Mapping[Slot, LoopbackHost]:
+        return {record.slot: record for record in sorted(self.loopback_records) if record.instance in self.instances}
+
+    @cached_property
+    def has_host_needs(self) -> bool:
+        return any(host_needs(each) for each in self.services.values() if each.ports or each.mounts or each.devices)
+
+    @cached_property
+    def has_host_addresses(self) -> bool:
+        """Whether a service publishes a port on an address that only some hosts may have."""
+        return self.has_host_needs and any(map(address_needs, self.services.values()))
 
     def hostname_of(self, slot: Slot) -> str:
         """Return the hostname that ``slot`` keeps, or an empty string if each of its containers has its own."""

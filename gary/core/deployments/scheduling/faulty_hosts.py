@@ -10,6 +10,7 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.loopback_hosts import stays_on
 from gary.core.deployments.scheduling.suitability import fault_fitness, faults_for
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.home_nodes import is_stateful, slots_on_same_host
@@ -32,6 +33,8 @@ def is_movable(state: State, promise: Promise) -> bool:
         return False
     runs_once = is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
     if (runs_once and not service.schedule) or promise.reason_code is ReasonCode.COMPLETED:
+        return False
+    if stays_on(state, promise.node, promise.slot):
         return False
     together = (state.promise(promise.node, slot) for slot in (promise.slot, *slots_on_same_host(state, promise.slot)))
     return not is_stateful(state, promise.slot, ()) and not any(each and writes_data(state, each) for each in together)

@@ -4,7 +4,7 @@ A *handover* moves a slot without downtime. The node marks its promise as ``yiel
 Another node promises the slot, and the first node withdraws once the replacement is healthy (see ``assignment``).
 
 A node hands over its stateless slots while it is draining or its host has a fault (see ``faulty_hosts``), and single
-slots when ``gary rebalance`` asks it to.
+slots when ``gary rebalance`` asks it to. Some need this host all the same (see ``anchors``).
 
 A slot is *stateful* if it, or a slot that must run beside it, writes to a volume or a directory. That includes
 anonymous volumes, which only the engine knows. The node records them in its promise, so that this survives a restart.
@@ -23,10 +23,12 @@ from gary.core.deployments.jobs.scheduled_runs import open_run
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.anchors import Anchors
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.scheduling.faulty_hosts import has_better_node, is_movable
+from gary.core.deployments.scheduling.loopback_hosts import stays_on
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
@@ -62,6 +64,7 @@ class SlotHandovers:
     """
 
     def __init__(self, here: MemberNode) -> None:
+        self.anchors = Anchors(here)
         self.anonymous: set[Slot] = set()
         self.is_rebalancing = False
         self.evacuated: set[Slot] = set()
@@ -160,7 +163,9 @@ class SlotHandovers:
         return is_stateful(state, slot, self.anonymous)
 
     def stays_when_drained(self, state: State, slot: Slot) -> bool:
-        return self.is_stateful(state, slot) or ignores_drain(state.service(slot))
+        if self.is_stateful(state, slot) or ignores_drain(state.service(slot)):
+            return True
+        return bool(self.anchors.reason_to_stay(state, slot))
 
     def is_running_job(self, slot: Slot) -> bool:
         return slot in self._running_jobs
@@ -176,9 +181,13 @@ class SlotHandovers:
             return False
         if advertising.is_leaving:
             return slot not in self.anonymous or is_abandoned(state, self._node.node, slot)
+        if slot in self._running_jobs:
+            return False
+        if (state.loopback_records or state.has_host_addresses) and self.anchors.must_leave(state, slot):
+            return not self.is_stateful(state, slot)
         if not advertising.is_draining and slot not in self._requested_until:
             return False
-        return slot not in self._running_jobs and not self.stays_when_drained(state, slot)
+        return not self.stays_when_drained(state, slot) and self.anchors.reason_to_stay(state, slot) is not None
 
     def staying_slots(self, state: State) -> list[Slot]:
         """Return the slots that stay on this node while it is drained, including those that only have data here."""
@@ -228,6 +237,8 @@ class SlotHandovers:
         return self.is_stateful(state, slot) and not is_stateful(state, slot, ())
 
     def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
-        """Whether the slot cannot move because its own or a co-located service's data is on this node."""
+        """Whether the slot cannot move because its own or a co-located service's data or loopback ports are here."""
         node = self._node.node
+        if stays_on(state, node, slot):
+            return True
         return places(state, view, slot) == {node} or (slot in self._written and not is_abandoned(state, node, slot))

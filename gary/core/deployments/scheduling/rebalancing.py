@@ -10,8 +10,9 @@ than the source has now. That lowers the higher of the two loads, so it cannot f
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Protocol
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.traffic_targets import serves
@@ -19,6 +20,7 @@ from gary.core.deployments.node_interface import PrivateNetworks
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.loopback_hosts import loopback_slots
 from gary.core.deployments.scheduling.memory_needs import group_need, memory_need, slot_requirement
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
@@ -28,12 +30,14 @@ from gary.core.deployments.scheduling.placement import (
     unmet_constraint,
 )
 from gary.core.deployments.scheduling.replica_counts import ReplicaCounts
+from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.home_nodes import follows_owner, is_stateful, slots_on_same_host
 from gary.core.host.memory_room import LOAD_STEP, MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.cluster import Cluster
+from gary.core.nodes.inventory import Inventory
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Service, needs_network
 
@@ -43,9 +47,20 @@ UNEVEN_MEMORY = "another host has more free memory"
 _ENGINE_ATTRIBUTES = ("engine.", "node.platform.")
 
 
+class RebalancingNode(Protocol):
+    @property
+    def cluster(self) -> Cluster: ...
+
+    @property
+    def networks(self) -> PrivateNetworks: ...
+
+    @property
+    def inventory(self) -> Inventory: ...
+
+
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A replica that runs on a node which does not satisfy its service's constraints."""
+    """A replica on a node which does not satisfy its constraints. ``is_stateful``: only ``gary move`` moves it."""
 
     slot: Slot
     node: NodeId
@@ -76,20 +91,27 @@ def violations(state: State, view: ClusterView, rooms: Rooms) -> list[Violation]
                 c for c in constraints if room.abilities.platform or not c.attribute.startswith(_ENGINE_ATTRIBUTES)
             )
             if reason := unmet_constraint(known, room):
-                found.append(Violation(slot, promise.node, reason, is_stateful(state, slot, anonymous)))
+                is_bound = is_stateful(state, slot, anonymous) or bool(loopback_slots(state, slot))
+                found.append(Violation(slot, promise.node, reason, is_bound))
     return found
 
 
 def relocations(
-    state: State, view: ClusterView, rooms: Rooms, skipped: Collection[Slot] = (), unconnected: Collection[NodeId] = ()
+    state: State,
+    view: ClusterView,
+    rooms: Rooms,
+    skipped: Collection[Slot] = (),
+    unconnected: Collection[NodeId] = (),
+    lacking: Callable[[Slot], Collection[NodeId]] = lambda slot: (),
 ) -> Iterator[Relocation]:
     """Yield the moves that rebalance the deployment, in order. Each assumes that the earlier ones were made.
 
     No slot moves twice, and the slots in ``skipped`` do not move. ``unconnected``: the nodes without private networks.
+    ``lacking(slot)``: the nodes that may not have its ``slot_needs``.
     """
     violated = {violation.slot: violation.reason for violation in violations(state, view, rooms)}
     groups = [group for group in _movable_groups(state, view, violated) if not any(s in skipped for s in group)]
-    plan = _Plan(state, view, rooms, unconnected)
+    plan = _Plan(state, view, rooms, unconnected, lacking)
     for group in groups:
         reason = next((violated[slot] for slot in group if slot in violated), "")
         if reason and (target := plan.best_target(group)):
@@ -110,19 +132,31 @@ def relocations(
 
 
 def advertised_relocations(
-    cluster: Cluster, networks: PrivateNetworks, state: State, view: ClusterView, skipped: Collection[Slot] = ()
+    here: RebalancingNode, state: State, view: ClusterView, skipped: Collection[Slot] = ()
 ) -> Iterator[Relocation]:
     """Return the ``relocations`` for the resources that the live nodes advertise."""
-    alive = sorted(view.alive)
-    rooms = {node: room for node in alive if (room := cluster.room(node)) is not None}
-    return relocations(state, view, rooms, skipped, networks.lacking(alive))
+    alive, inventory = sorted(view.alive), here.inventory
+    rooms = {node: room for node in alive if (room := here.cluster.room(node)) is not None}
+
+    def lacking(slot: Slot) -> list[NodeId]:
+        needs = needs_of(state, [slot])
+        for node in alive if needs else ():
+            inventory.renew(node, needs)
+        return [node for node in alive if needs and (inventory.is_unasked(node, needs) or inventory.lack(node, needs))]
+
+    return relocations(state, view, rooms, skipped, here.networks.lacking(alive), lacking)
 
 
 def _movable_groups(state: State, view: ClusterView, violated: Collection[Slot]) -> Iterator[tuple[Slot, ...]]:
     """Yield each group of stateless slots that run together on one node, a sidecar after its owner."""
     anonymous, seen = recorded_anonymous(state), set[Slot]()
     for slot in state.current_replicas:
-        if slot in seen or follows_owner(state, slot) or is_stateful(state, slot, anonymous):
+        if (
+            slot in seen
+            or follows_owner(state, slot)
+            or is_stateful(state, slot, anonymous)
+            or loopback_slots(state, slot)
+        ):
             continue
         group = (slot, *slots_on_same_host(state, slot))
         seen.update(group)
@@ -150,7 +184,15 @@ def _settled_node(state: State, view: ClusterView, slot: Slot, *, must_serve: bo
 class _Plan:
     """Where the replicas would run, and how much room the nodes would have, after the moves so far."""
 
-    def __init__(self, state: State, view: ClusterView, rooms: Rooms, unconnected: Collection[NodeId]) -> None:
+    def __init__(
+        self,
+        state: State,
+        view: ClusterView,
+        rooms: Rooms,
+        unconnected: Collection[NodeId],
+        lacking: Callable[[Slot], Collection[NodeId]],
+    ) -> None:
+        self._lacking = lacking
         self._state = state
         self._view = view
         self._rooms = {node: room for node, room in sorted(rooms.items()) if node not in view.behind}
@@ -203,7 +245,7 @@ class _Plan:
             Vacancy(
                 slot,
                 self._service(slot),
-                barred=self._state.failed_at(slot) | {self._nodes[slot], *self._faulty(slot)},
+                barred=self._state.failed_at(slot) | {self._nodes[slot], *self._faulty(slot), *self._lacking(slot)},
                 group=group[0],
                 unconnected=self._unconnected if needs_network(self._service(slot)) else {},
                 memory=memory_need(self._state, slot),

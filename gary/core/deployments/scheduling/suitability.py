@@ -27,9 +27,11 @@ from gary.core.deployments.scheduling.placement import (
     requirement,
     supports,
 )
+from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.deployments.volumes.data_mounts import share_data
 from gary.core.deployments.volumes.data_places import data_on
 from gary.core.host.resources import AvailableResources
+from gary.core.nodes.inventory import Inventory
 from gary.model.host_faults import Condition, HostFault
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import RuntimeName, Service, needs_network
@@ -85,6 +87,9 @@ class AssessingNode(Protocol):
     @property
     def networks(self) -> KnownNetworks: ...
 
+    @property
+    def inventory(self) -> Inventory: ...
+
 
 def faults_for(reports: FaultReports, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
     """Return the faults of ``node`` in the parts of its host that ``service`` uses; all for an unknown service."""
@@ -113,11 +118,21 @@ def incompatibility(here: AssessingNode, state: State, services: Iterable[Servic
     return NO_NETWORKS if lacks_networks else ""
 
 
+def lack_of_needs(here: AssessingNode, state: State, slots: Sequence[Slot], node: NodeId) -> str:
+    """Return what ``node`` has last said that it lacks for ``slots``, and ask it again if that was long ago."""
+    if not (needs := needs_of(state, slots)):
+        return ""
+    if node in here.cluster.alive:
+        here.inventory.renew(node, needs)
+    return lack.refusal if (lack := here.inventory.lack(node, needs)) else ""
+
+
 def refusal_to_take(here: AssessingNode, state: State, slots: Sequence[Slot], node: NodeId) -> str:
     """Return why ``slots`` and their data do not fit on ``node`` according to its profile; empty if they fit."""
     if (room := here.cluster.room(node)) is None:
         return NOT_REPORTED
-    return incompatibility(here, state, _services(state, slots), node) or refusal_to_receive(state, slots, room)
+    unable = incompatibility(here, state, _services(state, slots), node) or lack_of_needs(here, state, slots, node)
+    return unable or refusal_to_receive(state, slots, room)
 
 
 def refusal_to_receive(state: State, slots: Sequence[Slot], room: AvailableResources) -> str:
@@ -162,6 +177,7 @@ def _findings(here: AssessingNode, state: State, slots: Sequence[Slot], node: No
     # A node that runs the slots has already reserved their capacity. A full one still takes over in a failover.
     runs_them = any(promise.slot in slots for promise in state.promises_of(node))
     if not runs_them:
+        yield Fitness(Grade.UNABLE, lack_of_needs(here, state, slots, node))
         yield Fitness(Grade.LIMITED, refusal_to_receive(state, slots, room))
 
 

@@ -43,6 +43,7 @@ from gary.core.deployments.scheduling.failover_delay import FailoverDelay, Timeo
 from gary.core.deployments.scheduling.faulty_hosts import fault_objection
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.loopback_hosts import REBOOT_S, only_host, preferred_hosts, stays_on, why_it_stays
 from gary.core.deployments.scheduling.memory_needs import memory_need
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
@@ -56,6 +57,7 @@ from gary.core.deployments.scheduling.placement import (
     sample,
     unsuitable,
 )
+from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
 from gary.core.deployments.scheduling.zones import SEARCH_INTERVAL_S, STEADY_S, ZoneSearch
 from gary.core.deployments.updates.choose_settings import is_job
@@ -63,14 +65,18 @@ from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, places, uses_data
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
+from gary.core.nodes.inventory import FRESH_S
 from gary.core.nodes.node_profile import MEMORY_STEP_BYTES
 from gary.model.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import Service, needs_network
+from gary.spec.host_needs import Need, NeedKind
 from gossip.backoff import Backoff
 
 NOTHING_DUE_S = 3600.0
 """The wake-up interval when nothing is pending. The deployment is evaluated more often than this anyway."""
 BACKOFF = Backoff(0.5, 300.0)
+NEEDS_RETRY_S = 30.0
+"""The longest backoff for a slot with ``slot_needs``. No node announces that it has got an address or a path."""
 FAILED_S = 300.0
 """For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
 SILENT_SEARCHES_MAX = 3
@@ -115,6 +121,8 @@ class Recruitment:
 
         self._call: Call | None = None
         self._call_until = 0.0
+        self._needs: list[Need] = []
+        """What the nodes in the current request for volunteers were also asked about."""
         self._invited_before: dict[NodeId, int] = {}
         """The ``invited_slots`` of each node in the current request for volunteers, when it was sent."""
         self._asked: set[NodeId] = set()
@@ -220,6 +228,8 @@ class Recruitment:
             is_waiting = any(node in view.alive and node not in self._call.offers for node in self._call.asked)
             if is_waiting and now < self._call_until:
                 return Placement(), self._call_until
+            if self._awaits_needs(self._call):
+                return Placement(), wake_up.at
             return self._close_call(state, view, assignments, draft, now), now
         due = self._due(state, view, assignments, now, wake_up)
         short = self._witnesses_due(state, view, now, wake_up)
@@ -236,9 +246,13 @@ class Recruitment:
             draft.call(missing)
         vacancies = tuple(self._vacancy(state, view, assignments[slot]) for slot, _ in due)
         call = self._open_call(state, view, vacancies, short, now)
-        if call.is_answered:
+        if call.is_answered and not self._awaits_needs(call):
             return self._close_call(state, view, assignments, draft, now), now
         return Placement(), self._call_until
+
+    def _awaits_needs(self, call: Call) -> bool:
+        nodes = (self._node.node, *call.offers) if self._needs else ()
+        return any(self._node.inventory.is_asking(node, self._needs) for node in nodes)
 
     def _invite_owners(
         self, state: State, view: ClusterView, draft: Draft, now: float
@@ -382,6 +396,8 @@ class Recruitment:
                 # The replacement node may have withdrawn because the lost node is back. Wait for that news to arrive.
                 at = min(due_at[missing], self._due_on_last_host(state, view, slot, missing))
                 at = max(at, vacant_since + self._waits.return_news_s)
+                if missing in view.draining and stays_on(state, missing, slot):
+                    at = max(at, self._node.cluster.missing_since(missing) + REBOOT_S)
             if at <= now:
                 due.append((slot, missing))
             else:
@@ -446,14 +462,33 @@ class Recruitment:
         barred = frozenset() if is_last_resort and not yielding else state.failed_at(slot).union(yielding)
         where = places(state, view, slot)
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
+        if not (lacking or where or is_last_resort) and service.name in state.network.connected_services:
+            known = [node for node in view.alive if self._node.cluster.profile(node)]
+            without = self._node.networks.lacking(known)
+            lacking = without if len(without) < len(known) else ()  # There, it would not reach the other services.
         objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
         for node in () if where else view.faults:
             if fault := fault_objection(view, node, service, assignment.holder, is_last_resort=is_last_resort):
                 objections[node] = fault
         if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
+        preferred = keepers(state, slot) or preferred_hosts(state, slot)
+        if not where and (host := only_host(state, view, slot)):
+            objections |= {node: why_it_stays(state, host) for node in view.alive if node != host.node}
+            preferred = frozenset([host.node])
         group, memory = group_of(state, slot), memory_need(state, slot)
-        return Vacancy(slot, service, barred - where, where, group, objections, memory, keepers(state, slot))
+        return Vacancy(slot, service, barred - where, where, group, objections, memory, preferred)
+
+    def _with_lacks(self, state: State, view: ClusterView, assignment: SlotAssignment, vacancy: Vacancy) -> Vacancy:
+        """Rule out the nodes that lack what the slot needs.
+
+        If no node has a path, a device or a volume, a new slot waits for it on any node, whose engine explains that.
+        """
+        inventory, needs = self._node.inventory, () if vacancy.places else needs_of(state, [vacancy.slot])
+        if vacancy.slot in self._last_resort and assignment.holder is None and not assignment.lost:
+            needs = [n for n in needs if n.kind is NeedKind.ADDRESS or any(inventory.has(h, n) for h in view.alive)]
+        lacks = {node: lack.refusal for node in view.alive if (lack := inventory.lack(node, needs))} if needs else {}
+        return replace(vacancy, unconnected={**vacancy.unconnected, **lacks}) if lacks else vacancy
 
     def _open_call(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float
@@ -474,6 +509,9 @@ class Recruitment:
         self._call_until = self._deadline(self._waits.answers_wait_s, now)
         for node in asked:
             self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
+        self._needs = sorted({need for each in vacancies if not each.places for need in needs_of(state, [each.slot])})
+        for node in (view.node, *asked) if self._needs else ():
+            self._node.inventory.renew(node, self._needs, FRESH_S, partial(self._node.evaluate, self._deployment))
         return call
 
     def _preferred(
@@ -527,6 +565,8 @@ class Recruitment:
             for vacancy in call.vacancies
             if vacancy.slot in assignments and assignments[vacancy.slot].is_needed
         ]
+        if self._needs:
+            vacancies = [self._with_lacks(state, view, assignments[each.slot], each) for each in vacancies]
         offers = (room for node, room in sorted(call.offers.items()) if node in view.alive)
         rooms = [self._node.advertising.room(), *offers]
         kept = self._slots_by_node(state, view)
@@ -536,6 +576,9 @@ class Recruitment:
         for node in view.faults:
             unable = (v for v in vacancies if fault_fitness(view, node, v.service).grade is Grade.UNABLE)
             failing.update((node, vacancy.service.name) for vacancy in unable)
+        for each in vacancies if self._needs else ():  # A node that cannot tell comes after those that have it.
+            has, needs = self._node.inventory.has, needs_of(state, [each.slot])
+            failing.update((r.node, each.service.name) for r in rooms if not all(has(r.node, need) for need in needs))
         homes = _homes(state, kept)
         distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
         invited = dict(distribution.invited)
@@ -611,13 +654,15 @@ class Recruitment:
         if is_unsatisfied:
             self._unplaced = {vacancy.slot for vacancy in unplaced} | ({WITNESSES} if lacks_witnesses else set())
             self._attempts += 1
-            self._not_before = now + BACKOFF.nth(self._attempts) * self._node.rng.uniform(0.75, 1.25)
+            backoff_s = min(BACKOFF.nth(self._attempts), NEEDS_RETRY_S if self._needs else math.inf)
+            self._not_before = now + backoff_s * self._node.rng.uniform(0.75, 1.25)
 
     def _begin_last_resort(self, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
         """Let the nodes that declined ``unplaced`` be invited again. Return whether a second search is due now."""
         is_due = False
         for vacancy in unplaced:
             has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
+            has_declined |= NO_NETWORKS in vacancy.unconnected.values() and not needs_network(vacancy.service)
             has_declined |= bool(vacancy.barred) and not live_promises(self._sync.state, view, vacancy.slot)
             if vacancy.slot in self._last_resort:
                 self._last_resort.remove(vacancy.slot)

@@ -9,6 +9,7 @@ from gary.core.deployments.jobs.scheduled_runs import overdue_times
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.loopback_hosts import displaced
 from gary.model.identity import DeploymentId
 from gary.model.problem_codes import kind_of
 from gary.model.reasons import full_network_in
@@ -31,6 +32,7 @@ class ProblemLog:
         may_wait = may_wait or any(slot not in state.active_promises for slot in slots)
         is_full = any(map(state.network.allocation.is_full, state.network.own))
         may_wait = may_wait or is_full or any(full_network_in(promise.reason) for promise in state.promises)
+        may_wait = may_wait or bool(state.loopback_records and any(displaced(state, state.promises)))
         if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings):
             return
         from gary.core.deployments.status.problems import problems

@@ -28,11 +28,14 @@ from gary.core.deployments.scheduling.assignment import (
     live_promises,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.loopback_hosts import displaced
 from gary.core.deployments.scheduling.suitability import faults_for
 from gary.core.deployments.status.full_networks import missing_subnets, missing_virtual_addresses
 from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.deployments.status.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.status.zone_risks import zone_risks
+from gary.core.deployments.volumes.home_nodes import is_stateful
 from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.model.host_faults import Condition, HostFault
@@ -134,6 +137,7 @@ def problems(
         *_of_ports(state, view, paths),
         *_of_networks(state, view, assignments),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
+        *(_of_loopback_ports(state, view, assignments, names) if state.loopback_records else ()),
         *_of_runs(state, view, now_s),
         *_of_findings(state, view, names),
         *(_of_certificates(state, view) if state.data_findings else ()),
@@ -274,6 +278,24 @@ def _of_address(state: State, view: ClusterView, address: str) -> Iterator[Probl
         yield Problem("", ProblemCode.ADDRESS_FAILING, f"no node can hold {address}: {why}", fix)
 
 
+def _of_loopback_ports(
+    state: State, view: ClusterView, assignments: Iterable[SlotAssignment], names: Naming
+) -> Iterator[Problem]:
+    """A replica that is being handed over to its loopback host has no problem."""
+    for holder, host in displaced(state, (each.holder for each in assignments if each.holder)):
+        if holder.yielding and holder.state is PromiseState.HEALTHY and host.node in view.alive:
+            continue
+        name, ports = f"{state.name}/{holder.slot}", ", ".join(state.loopback_ports[service_of(holder.slot)])
+        cause = (
+            f"programs on {host.name} no longer reach {holder.slot} at {ports}, because it runs on {names(holder.node)}"
+        )
+        back = f"once {host.name} is up and not drained, it moves back by itself"
+        if is_stateful(state, holder.slot, recorded_anonymous(state)):
+            back = shell_command("to bring it back, run: gary move {} --to {}", name, host.name)
+        fix = f"{back}; {shell_command('if no program there needs it, run: gary accept {}', name)}"
+        yield Problem("", ProblemCode.LOOPBACK_PORT_MOVED, cause, fix, f"{name} has left {host.name}", holder.slot)
+
+
 def _of_runs(state: State, view: ClusterView, now_s: float) -> Iterator[Problem]:
     for node, slot, overdue_s in overdue_times(state, view):
         if overdue_s <= now_s:
@@ -309,6 +331,12 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                 )
             case ProblemCode.WRITES_OUTSIDE_MOUNTS:
                 title, fix = f"{name} writes files that a failover would lose", each.fix
+            case ProblemCode.ADDRESS_MISSING:
+                title, fix = f"{name} cannot be reached at {each.name}", each.fix
+            case ProblemCode.BACKUPS_ELSEWHERE:
+                title, fix = f"{state.name} cannot be backed up or restored", each.fix
+            case ProblemCode.NO_NETWORK:
+                title, fix = f"{name} lacks its private network on {names(each.node)}", each.fix
             case ProblemCode.SECOND_INSTANCE:
                 title, fix = f"{name} runs twice on {names(each.node)}", each.fix
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:

@@ -37,8 +37,9 @@ class DataFinding:
 
     @property
     def is_about_container(self) -> bool:
-        """Whether the finding ends with a container, and not with ``gary accept``."""
-        return self.is_about_instance or self.code == ProblemCode.WRITES_OUTSIDE_MOUNTS
+        """Whether the finding ends with a container or a change of its host, and not with ``gary accept``."""
+        of_host = ProblemCode.NO_NETWORK, ProblemCode.ADDRESS_MISSING, ProblemCode.BACKUPS_ELSEWHERE
+        return self.is_about_instance or self.code in (ProblemCode.WRITES_OUTSIDE_MOUNTS, *of_host)
 
 
 def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:

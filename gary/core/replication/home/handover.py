@@ -15,6 +15,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.loopback_hosts import loopback_slots, set_loopback_host
 from gary.core.deployments.volumes.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover import stages
@@ -204,6 +205,15 @@ class RequestedHandover(Handover):
     def _finish(self) -> None:
         if not self.only_copies:
             super()._finish()
+
+    def _release(self, target: NodeId, final: Position) -> None:
+        group = self._group
+        if slots := loopback_slots(group.state, group.slots[0]):
+            set_loopback_host(
+                group.state, draft := group.deployment.document.draft(), slots, target, group.name(target)
+            )
+            group.deployment.write(draft, group.now)
+        super()._release(target, final)
 
     @property
     def scrub_number(self) -> int:

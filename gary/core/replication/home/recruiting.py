@@ -10,7 +10,8 @@ from functools import partial
 from gary.core.deployments.scheduling.assignment import live_members, nodes_outside
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import is_suitable
-from gary.core.deployments.scheduling.suitability import assess
+from gary.core.deployments.scheduling.slot_needs import needs_of
+from gary.core.deployments.scheduling.suitability import assess, lack_of_needs
 from gary.core.deployments.scheduling.zones import Pauses, ZoneSearch
 from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.replication.failover.protocol import (
@@ -38,6 +39,8 @@ VOTER_LOST_S = 5.0
 """A voter is replaced or dropped after it has been down this long."""
 ALONE_S = 30.0
 """The same if that leaves too few voters. The home is then the only one, and the group cannot fail over."""
+ANSWERS_S = 0.25
+"""How often to look whether the candidates have said if they have the ``slot_needs``."""
 JOIN_S = 30.0
 """How long a node of another zone has to join the deployment, before the next one is invited to vote."""
 ZONE_COPIES_MAX = 2
@@ -189,6 +192,10 @@ class Recruiting:
             room = cluster.advertised(node)
             if room and all(is_suitable(s, room, is_running_there=False) for s in services):
                 found[node] = self._grade(node)
+        needs = needs_of(state, group.slots)
+        if needs and any(group.here.inventory.is_unasked(node, needs) for node in found):
+            group.wake(group.now + ANSWERS_S)
+            return []
         holding = {node for entry in state.data.group_entries.values() for node in entry.record.holders}
         return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
 
@@ -199,7 +206,10 @@ class Recruiting:
     def _has_better_replacement(self, node: NodeId) -> bool:
         """Whether ``node`` is a holder with a fault, and a node without one could keep its copy."""
         group, holders = self._group, self._group.record.holders
-        if node not in holders or node not in group.here.cluster.faults or self._grade(node) < Grade.FAULTY:
+        if node not in holders:
+            return False
+        may_be_unfit = node in group.here.cluster.faults or lack_of_needs(group.here, group.state, group.slots, node)
+        if not may_be_unfit or self._grade(node) < Grade.FAULTY:
             return False
         able = sum(self._grade(other) < Grade.FAULTY for other in self._candidates())
         return group.spec is not None and able >= group.spec.settings.copies

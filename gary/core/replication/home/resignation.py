@@ -16,6 +16,7 @@ from typing import Protocol
 
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
+from gary.core.deployments.scheduling.loopback_hosts import stays_on
 from gary.core.io.snapshot_requests import StartFromSnapshot, TakeSnapshot
 from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.replication.failover.records import Intent, Kind, LiveStage
@@ -305,6 +306,9 @@ class _Attempt(Handover):
         reports = filter(None, map(group.report_of, group.record.holders))
         if self._is_start_failure and any(report.has_failed_to_start for report in reports):
             return []  # What fails on two hosts is taken to be a broken application.
+        is_host_working = self._was_serving or self._is_start_failure
+        if is_host_working and stays_on(group.state, group.here.node, group.slots[0]):
+            return []  # No holder serves the programs on this host.
         return [
             node
             for node in ranked_holders(group, since=group.now - 3 * RENEW_S)

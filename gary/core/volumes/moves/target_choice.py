@@ -4,17 +4,25 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import Protocol
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.data_affinity import are_counterparts
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.slot_needs import backup_needs
 from gary.core.deployments.scheduling.suitability import assess, refusal_to_take
 from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.deployments.volumes.data_places import data_nodes
+from gary.core.nodes.cluster import Cluster
 from gary.model.identity import NodeId, Slot, rendezvous
 
 REASONS_SHOWN_MAX = 5
+
+
+class _NamingNode(Protocol):
+    @property
+    def cluster(self) -> Cluster: ...
 
 
 def move_targets(
@@ -30,14 +38,23 @@ def move_targets(
         # Unlike a failover, a move can be refused, and the service keeps running. An equally faulty target is allowed,
         # so that a fault on all hosts blocks no drain.
         is_harmful = grade >= Grade.FAULTY and grade > source
-        if reason := refusal_to_take(here, state, slots, node) or (fault if is_harmful else ""):
+        reason = refusal_to_take(here, state, slots, node) or _lack_of_backups(here, state, node)
+        if reason := reason or (fault if is_harmful else ""):
             refusals[node] = reason
         elif room := here.cluster.room(node):
             grades[node], free[node] = grade, room.free_containers
     return sorted(_by_affinity(state, slots, free), key=grades.__getitem__), refusals
 
 
-def reason_for_no_target(here: MemberNode, refusals: Mapping[NodeId, str]) -> str:
+def _lack_of_backups(here: MemberNode, state: State, node: NodeId) -> str:
+    """Backups and restores work only on a host that has the repository. A source without it loses nothing."""
+    needs = backup_needs(state)
+    if not (lack := here.inventory.lack(node, needs)) or here.inventory.lack(here.node, needs):
+        return ""
+    return f"{lack.refusal}, so first copy that directory there, or mount the same storage"
+
+
+def reason_for_no_target(here: _NamingNode, refusals: Mapping[NodeId, str]) -> str:
     reasons = sorted(f"{here.cluster.display_name(node)}: {reason}" for node, reason in refusals.items())
     more = len(reasons) - REASONS_SHOWN_MAX
     shown = "; ".join(reasons[:REASONS_SHOWN_MAX]) + (f"; and {more} more nodes" if more > 0 else "")

@@ -1,0 +1,56 @@
+"""Decide what a host must already have before slots can start there. No IO.
+
+Slots that run together need the same, so a service that is tied to another one cannot leave without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from gary.core.deployments.backups.backup_history import backup_of, last_record
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
+from gary.core.deployments.volumes.missing_mount_directories import creatable
+from gary.model.identity import Slot
+from gary.spec import Mode, Service
+from gary.spec.host_data import host_path_of, is_within, source_of, written_data
+from gary.spec.host_needs import Need, NeedKind, address_needs, host_needs
+from gary.spec.repositories import Backend, backend_of
+
+
+def needs_of(state: State, slots: Sequence[Slot]) -> list[Need]:
+    """Return the sorted needs of ``slots`` on a new host. Those exclude what Gary creates or brings along."""
+    if not state.has_host_needs:
+        return []
+    together, needs, provided = _together(state, slots), set[Need](), set[str]()
+    for slot, service in together.items():
+        needs |= host_needs(service)
+        provided.update(path for path, _ in creatable(state, "", slot, service))
+        if service.replicate is not None or home_of(state, slot):
+            provided.update(host_path_of(mount) or source_of(mount) for mount in written_data(service))
+    return sorted(need for need in needs if not any(is_within(need.name, outer) for outer in provided))
+
+
+def addresses_of(state: State, slot: Slot) -> list[Need]:
+    """Return the addresses among the needs of ``slot``. Unlike the others, they can leave a running container."""
+    return sorted({need for service in _together(state, [slot]).values() for need in address_needs(service)})
+
+
+def backup_needs(state: State) -> list[Need]:
+    """Return what a host with data needs for its backups: the repository, if that is a directory and was created."""
+    backup = backup_of(state)
+    if backup is None or backend_of(backup.repository) is not Backend.DIRECTORY:
+        return []
+    record = last_record(state, backup)
+    return [Need(NeedKind.BACKUPS, backup.repository)] if record is not None and record.is_opened else []
+
+
+def all_needs(state: State) -> list[Need]:
+    slots = state.current_replicas if state.has_host_needs else ()
+    return sorted({need for slot in slots for need in needs_of(state, [slot])})
+
+
+def _together(state: State, slots: Iterable[Slot]) -> dict[Slot, Service]:
+    """A global service has no choice of hosts."""
+    found = ((each, state.service(each)) for slot in slots for each in (slot, *slots_on_same_host(state, slot)))
+    return {slot: service for slot, service in found if service is not None and service.mode is Mode.REPLICATED}
