@@ -26,7 +26,7 @@ from gary.spec.host_data import EMPTY, is_within
 from gary.transfer.base import Interruption, Ticket
 from gary.volumes.base import DataKind, DataMount, FoundData
 from simulations.clock import Clock
-from simulations.content.host_data import TORN, Contents, Staged, key_of
+from simulations.content.host_data import TORN, Contents, Staged, key_of, written_keys
 from simulations.content.images import ContentFailed
 from simulations.host import Host
 from simulations.network import Network
@@ -98,14 +98,14 @@ class DataCopies:
         for key in _keys(owner, data):
             if key not in contents:
                 raise ContentFailed(f"{key} is missing on this host")
-        for container in () if request.may_be_shared else self._users(host, _keys(owner, data)):
+        for container in () if request.may_be_shared else self._source_users(host, owner, data):
             if container.labels.deployment != owner.deployment or container.labels.slot not in owner.services:
                 raise ContentFailed(f"the container {container.name} uses its data too")
         return data
 
     def _offer(self, host: Host, request: OfferData) -> Steps[Ticket]:
         yield from self._engine(host)
-        if request.is_final and self._users(host, _keys(request.owner, request.data)):
+        if request.is_final and self._source_users(host, request.owner, request.data):
             raise ContentFailed("a container still uses the data")
         self._counters["data_tickets"] += 1
         secret = f"data ticket {self._counters['data_tickets']}"
@@ -197,6 +197,17 @@ class DataCopies:
         host.volume_names = request.groups
         yield 0.0
         return ()
+
+    def _source_users(self, host: Host, owner: DataOwner, data: Iterable[FoundData]) -> list[Container]:
+        """Return the containers that use ``data``, except the borrowers that only read it."""
+        keys = _keys(owner, data)
+
+        def writes(container: Container) -> bool:
+            written = written_keys(host.data.requests[container.id])
+            return any(is_within(used, key) for used in written for key in keys)
+
+        users = self._users(host, keys)
+        return [each for each in users if each.labels.deployment not in owner.borrowers or writes(each)]
 
     def _users(self, host: Host, keys: Collection[str]) -> list[Container]:
         return users_of(host, keys, self._clock.now)

@@ -48,7 +48,7 @@ volumes:
 
 networks:
   proxy:
-    external: true
+    name: proxy
 
 configs:
   forwarder:

@@ -102,6 +102,8 @@ def move_staying(agent: Client, drained: DrainReply, *, as_json: bool) -> None:
                 print_stdout(*output.plan_lines(app, move))
             move = finish_move(agent, app, move, is_quiet=as_json)
         except (CommandError, NotConverged) as error:
+            if isinstance(error, CommandError) and error.details.get("follows") is True:
+                continue  # The application whose data it uses is on the list too.
             problems.append(f"{app}: {error.message if isinstance(error, CommandError) else error.lines[0]}")
             continue
         print_result({"application": app, **move}, *output.result_lines(app, move), as_json=as_json)

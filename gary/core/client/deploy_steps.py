@@ -60,7 +60,7 @@ def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: 
         arguments = {**arguments, "under_compose": True}
     if resolved.get("is_drill"):  # It gets networks of its own, so it needs no shared one and takes no domain.
         spec = {**spec, "networks": [each for each in spec.get("networks", ()) if not each.get("external_name")]}
-    spec, notes, present = with_networks(router, spec, is_planned=is_dry_run)
+    spec, notes, present = with_networks(router, spec, cargo.external_networks, is_planned=is_dry_run)
     check_domains(spec, present)
     if cargo.preview and resolved.get("has_failover") and not is_dry_run:
         cargo.preview(router.deploy(found, name, {**arguments, "spec": spec, "dry_run": True}))
@@ -80,7 +80,7 @@ def prepare_run(
     arguments = {"service": service, "spec": spec, **cargo.arguments()}
     resolved = cargo.read_response(router.to_deployment(name, ops.RESOLVE_RUN, arguments))
     cargo.deliver(resolved)
-    spec, _, _ = with_networks(router, _pinned(spec, resolved), is_planned=False)
+    spec, _, _ = with_networks(router, _pinned(spec, resolved), cargo.external_networks, is_planned=False)
     return {"spec": spec, "node": resolved["node"]}
 
 

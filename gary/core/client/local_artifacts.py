@@ -50,6 +50,7 @@ class LocalArtifacts:
     ``built`` names those that came from a ``build``, which are not looked up anywhere else. An image that a dry run
     would build is only in ``built``. If ``resolve`` reports a moved tag for a service in ``unconfirmed``, the deploy
     raises ``TagsMoved``. ``preview`` gets the response to a dry run, before an application with failover is changed.
+    ``external_networks``: the shared networks that must exist already.
     """
 
     upload: Upload
@@ -61,6 +62,7 @@ class LocalArtifacts:
     kept: KeptImages = field(default_factory=dict)
     unconfirmed: frozenset[str] = frozenset()
     preview: Callable[[DeployReply], None] | None = None
+    external_networks: frozenset[str] = frozenset()
 
     def arguments(self) -> dict[str, Any]:
         """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""

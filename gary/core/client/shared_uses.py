@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from gary.core.client.missing_access import MissingAccess
@@ -74,23 +74,25 @@ def _origin_of_secret(router: Router, name: str) -> str:
 
 
 def with_networks(
-    router: Router, spec: Mapping[str, Any], *, is_planned: bool
+    router: Router, spec: Mapping[str, Any], external: Container[str] = (), *, is_planned: bool
 ) -> tuple[Mapping[str, Any], list[str], Networks]:
     """Return ``spec`` with the access keys of its shared networks, notes for the user, and each network's contents.
 
-    Missing networks are created, except in a dry run (``is_planned``).
+    Missing networks are created, except in a dry run (``is_planned``). Those that are ``external`` must exist.
     """
     networks = spec.get("networks")
     if not isinstance(networks, list | tuple):
         return spec, [], {}
     known, notes = [], []
-    present: dict[str, NetworkReply | None] = {}
-    for network in networks:
-        name = network.get("external_name") if isinstance(network, Mapping) else None
+    names = [network.get("external_name") if isinstance(network, Mapping) else None for network in networks]
+    present = {name: _network(router, name) for name in names if isinstance(name, str) and name}
+    if missing := [name for name, found in present.items() if found is None and name in external]:
+        raise _missing_networks(missing)
+    for network, name in zip(networks, names, strict=True):
         if not isinstance(name, str) or not name:
             known.append(network)
             continue
-        found = present[name] = _network(router, name)
+        found = present[name] or _network(router, name)  # Two keys may have one name.
         if found is None:
             notes.append(f"the shared network {name!r} {'would be' if is_planned else 'was'} created")
         if found is None and not is_planned:
@@ -98,6 +100,16 @@ def with_networks(
             found = _network(router, name)
         known.append({**network, "key": "" if found is None else found["key"]})
     return {**spec, "networks": known}, notes, present
+
+
+def _missing_networks(names: Sequence[str]) -> CommandError:
+    message = f"external network not found: {', '.join(map(repr, names))}; nothing was deployed"
+    create = "; ".join(shell_command("gary network create {}", name) for name in names)
+    hint = (
+        f"if another application's file defines it, give it 'name: {names[0]}' there and deploy that first; "
+        f"otherwise run: {create}"
+    )
+    return CommandError(ErrorCode.NOT_FOUND, message, hint)
 
 
 def _network(router: Router, name: str) -> NetworkReply | None:

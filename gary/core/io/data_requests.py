@@ -24,12 +24,16 @@ ALL_SLOTS = "*"
 
 @dataclass(frozen=True, slots=True)
 class DataOwner:
-    """The slots whose data a request is about, each with its service, and the local node that runs or will run them."""
+    """The slots whose data a request is about, each with its service, and the local node that runs or will run them.
+
+    ``borrowers``: the applications that follow the data. Their containers may go on reading it during a move.
+    """
 
     deployment: DeploymentId
     application: str
     node: NodeId
     services: Mapping[Slot, Service]
+    borrowers: frozenset[DeploymentId] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

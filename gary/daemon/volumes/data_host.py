@@ -86,7 +86,7 @@ class DataHost:
         for mount in sorted({*request.mounts, *locator.anonymous_mounts(owner)}):
             location = await asyncio.to_thread(locator.source, owner, mount)
             if not request.may_be_shared:
-                locator.check_unused(mount, location.path, slots_of(owner))
+                locator.check_unused(mount, location.path, slots_of(owner), owner.borrowers)
             used = await measure(location.path)
             sizes = {"size_bytes": used.size_bytes, "files": used.files, "largest_bytes": used.largest_bytes}
             found.append(
@@ -169,7 +169,9 @@ class DataHost:
         for found in request.data:
             location = await asyncio.to_thread(locator.source, owner, found.mount, found.volume)
             await asyncio.to_thread(self._check_owned, locator, owner, location)
-            locator.check_unused(found.mount, location.path, () if request.is_final else slots_of(owner))
+            locator.check_unused(
+                found.mount, location.path, () if request.is_final else slots_of(owner), owner.borrowers
+            )
             mounts[mount_key(found.mount)] = await asyncio.to_thread(_offered, location)
             if location.volume:
                 await self.holds.hold(owner.deployment, found.mount.slot, location.volume)

@@ -146,9 +146,16 @@ class DataLocator:
             return False
         return True
 
-    def check_unused(self, mount: DataMount, path: Path, allowed: Collection[VolumeLabels] = ()) -> None:
-        """Raise if a running container uses ``path``, unless it is of an ``allowed`` slot or only reads a parent."""
+    def check_unused(
+        self, mount: DataMount, path: Path, allowed: Collection[VolumeLabels] = (), readers: Collection[str] = ()
+    ) -> None:
+        """Raise if a running container uses ``path``, unless it is of an ``allowed`` slot or only reads a parent.
+
+        The deployments in ``readers`` may read all of it.
+        """
         for used, source in self._mounts:
+            if used.slot and used.slot.deployment in readers and not used.is_writable:
+                continue
             uses = source.is_relative_to(path) or (used.is_writable and path.is_relative_to(source))
             if uses and used.is_running and used.slot not in allowed:
                 how = "" if source == path else f" through its mount of {used.source}"

@@ -22,7 +22,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.deployments.volumes.data_mounts import data_without_writer
-from gary.core.deployments.volumes.data_places import data_names, stopped_slots, stored_data
+from gary.core.deployments.volumes.data_places import data_names, stopped_slots, stored_data, volume_nodes
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.home_records import release, released_with
 from gary.core.deployments.volumes.run_volumes import run_data_on
@@ -174,7 +174,7 @@ def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
     stopped = {slot for slot, host in stopped_slots(state).items() if host == node}
     promised = {promise.slot for promise in state.promises_of(node)}
     stated = {slot for slot, home in stored_data(state).items() if home.node == node}
-    readers = {slot for slot in promised if data_without_writer(state, (slot,))}
+    readers = {slot for slot in promised if data_without_writer(state, (slot,)) and node in volume_nodes(state, slot)}
     return sorted(
         stopped | readers | {slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous}
     )

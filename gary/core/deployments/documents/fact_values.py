@@ -264,8 +264,9 @@ def read_adoption(key: str, raw: bytes) -> tuple[Slot, bool]:
 
 
 def read_location(key: str, raw: bytes) -> Location:
-    name, index, node, since, turn, *_ = unpack(raw)
-    return Location(str(name), str(index), _node(node) if node else "", _count(since), _count(turn))
+    name, index, node, since, turn, *later = unpack(raw)
+    lender = str(later[0]) if later else ""
+    return Location(str(name), str(index), _node(node) if node else "", _count(since), _count(turn), lender)
 
 
 def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:

@@ -83,6 +83,8 @@ def data_without_writer(state: State, slots: Iterable[Slot]) -> str:
     """Return a sentence about data that one of ``slots`` reads, and that only an earlier version has written."""
     for slot in slots:
         for claim in state.data.locations.needed_by(slot):
+            if claim.lender and not state.data.locations.is_covered(claim.name):
+                return f"it runs where another application has {claim.name}"
             if not state.data.locations.is_covered(claim.name):
                 return (
                     f"{claim.name} is not copied, because it is only mounted read-only; list it in the reader's "

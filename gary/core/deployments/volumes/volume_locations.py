@@ -57,7 +57,7 @@ class MoveOrder:
 class Location:
     """A claim that ``node`` has the newest data of a volume or path. An empty ``node`` means that it was released.
 
-    ``since`` and ``turn`` are those of ``HomeRecord``.
+    ``since`` and ``turn`` are those of ``HomeRecord``. ``lender``: see ``borrowed_data``.
     """
 
     name: str
@@ -65,6 +65,7 @@ class Location:
     node: NodeId
     since: int
     turn: int
+    lender: str = ""
 
     @property
     def rank(self) -> tuple[int, int]:

@@ -90,7 +90,7 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
             )
         for group, node in zip(free, eligible, strict=False):
             plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
-        used = _planned_nodes(coming, groups, plan)
+        used = planned_nodes(coming, groups, plan)
         for name in names:
             _report_volume(spec.name, name, having[name], used, services[0], hosts, plan)
 
@@ -121,13 +121,13 @@ def place_at_existing_directories(
         for group, node in zip(free, nodes, strict=False):
             plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
         # A container does not start where its path is missing, but it does on an empty directory.
-        used = _planned_nodes(coming, groups, plan) or {node for node in hosts.rooms if can_run(services, node, hosts)}
+        used = planned_nodes(coming, groups, plan) or {node for node in hosts.rooms if can_run(services, node, hosts)}
         for path in (path for path, others in having.items() if others and used.isdisjoint(others)):
             if not used.isdisjoint(found.imprints[path]):
                 _check_may_run_elsewhere(spec.name, path, having[path], services[0], hosts)
 
 
-def _planned_nodes(state: State, groups: Sequence[Sequence[Slot]], plan: MountPlan) -> set[NodeId]:
+def planned_nodes(state: State, groups: Sequence[Sequence[Slot]], plan: MountPlan) -> set[NodeId]:
     """Return the nodes to which the plan or their data already ties some of ``groups``."""
     nodes = {plan.homes.get(slot, "") for group in groups for slot in group}
     for slot in (slot for group in groups if _is_placed(state, group) for slot in group):

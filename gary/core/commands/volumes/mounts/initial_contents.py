@@ -87,6 +87,7 @@ class MountPlan:
     - ``waiting``: the services that cannot fail over as their file asks.
     - ``read_volumes``: the only host that has each of these volumes, which the services only read.
     - ``locations``: the data that was chosen over the records of earlier deploys.
+    - ``loans``: the data that other applications write. It becomes part of ``locations`` once the mounts are planned.
     - ``exports``: the replicated groups that may have to be exported first, by ID.
     - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
     - ``details``: the size and age of each volume or path on each node, for messages.
@@ -102,6 +103,7 @@ class MountPlan:
     waiting: set[str] = field(default_factory=set)
     read_volumes: dict[str, NodeId] = field(default_factory=dict)
     locations: list[Location] = field(default_factory=list)
+    loans: list[Location] = field(default_factory=list)
     exports: dict[str, StoreExport] = field(default_factory=dict)
     ends_groups: bool = False
     earlier_clock: int = 0
