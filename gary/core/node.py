@@ -61,6 +61,7 @@ from gary.core.storage.stored_records import put_epoch
 from gary.core.storage.tombstones import Tombstones
 from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future, Tasks
+from gary.core.volumes.borrowers import Borrowers
 from gary.core.volumes.data_uses import DataUses
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.moves.manager import MoveManager
@@ -279,6 +280,7 @@ class Node:
             lambda: self.backups.slots,
             self.replicator.converting,
         )
+        self.borrowers = Borrowers(self)
         self.addresses = AddressManager(self)
         self.notifications: NotificationManager | None = None
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)

@@ -35,6 +35,7 @@ class ProblemCode(StrEnum):
     DATA_REPLACED = "data_replaced"
     DATA_LEFT_BEHIND = "data_left_behind"
     DATA_IGNORED = "data_ignored"
+    DATA_OUTDATED = "data_outdated"
     DATA_NOT_REPLICATED = "data_not_replicated"
     DATA_UNREACHABLE = "data_unreachable"
     SECOND_INSTANCE = "second_instance"
@@ -89,6 +90,7 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.DATA_DAMAGED: ProblemKind(check="replication"),
     ProblemCode.DATA_NOT_REPLICATED: ProblemKind(is_warning=True, check="replication"),
     ProblemCode.DATA_MISSING: ProblemKind(check="data", is_logged=True),
+    ProblemCode.DATA_OUTDATED: ProblemKind(check="data", is_logged=True),
     # Only the operator knows whether the former data mattered, and says so with ``gary accept``.
     ProblemCode.DATA_REPLACED: ProblemKind(degrades=False, is_warning=True, check="data"),
     ProblemCode.DATA_LEFT_BEHIND: ProblemKind(degrades=False, is_warning=True, check="data"),

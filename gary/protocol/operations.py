@@ -511,6 +511,14 @@ _SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", str
 SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
     "search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT
 )
+_USERS = (*_SALTED[:2], Field("sought", array), Field("targets", strings))
+SEARCH_USERS: Operation[deploy.SearchDataReply] = Operation(
+    "search_users", {_NODE: "volumes.other_users:answer"}, "", *_USERS
+)
+_NETWORK_NAME = (*_SALTED[:2], Field("name", text(512)), Field("engine", flag, False))
+SEARCH_NETWORK: Operation[deploy.SearchProjectReply] = Operation(
+    "search_network", {_NODE: "networks.name_check:answer"}, "", *_NETWORK_NAME
+)
 
 # Images and files
 

@@ -399,7 +399,8 @@ class Deployment:
             self._deploys.roll_back(now)
             self._deploys.propagate_secrets(now, wake_up)
             self.data_gate.advance(wake_up)
-            self._findings.publish([*self.data_gate.findings, *self.handover.anchors.findings(state, wake_up)], wake_up)
+            of_host = *self._node.borrowers.advance(self.id, wake_up), *self.handover.anchors.findings(state, wake_up)
+            self._findings.publish([*self.data_gate.findings, *of_host], wake_up)
             self._reconcile(self.state, now, wake_up)
             self.memory.follow_containers()
             if self._deploys.roll_back(now):

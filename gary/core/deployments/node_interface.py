@@ -19,7 +19,9 @@ from gary.core.deployments.generations.external_secret_values import Value
 from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.status.group_health import GroupHealth
+from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.events import EventLog
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
@@ -164,6 +166,19 @@ class DiskCheck(Protocol):
         """Whether a container needs volumes of the engine that have had data."""
 
 
+class BorrowedData(Protocol):
+    """Keeps applications with the data that they borrow from others, and evaluates them when that data moves."""
+
+    def advance(self, id: DeploymentId, wake_up: WakeUp) -> set[DataFinding]:
+        """Record where the deployment's lenders have its data. Return its containers here that use another copy."""
+
+    def lack(self, id: DeploymentId, service: Service) -> MissingContent | None:
+        """Return why this node cannot tell yet that it has the newest data of what ``service`` borrows."""
+
+    def of(self, lender: DeploymentId) -> frozenset[DeploymentId]:
+        """Return this node's applications that follow ``lender``."""
+
+
 class BackupRunner(Protocol):
     """Performs this node's steps of backups and restores."""
 
@@ -304,6 +319,9 @@ class MemberNode(Protocol):
 
     @property
     def moves(self) -> Mover: ...
+
+    @property
+    def borrowers(self) -> BorrowedData: ...
 
     @property
     def replicator(self) -> Replicator: ...

@@ -34,6 +34,7 @@ _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
     check_grant check_needs earlier_images end_left_groups export_left_data report_left_data search_data share_losses
+    search_network search_users
 """
 PERMITTED = {
     "socket": f"""
@@ -62,7 +63,16 @@ PERMITTED = {
     """,
 }
 ROLES = [str(role) for role in Role]
-AFTER_0_17 = {"check_needs", "earlier_images", "inspect_upload", "layer_files", "left_edits", "list_upload"}
+AFTER_0_17 = {
+    "check_needs",
+    "earlier_images",
+    "inspect_upload",
+    "layer_files",
+    "left_edits",
+    "list_upload",
+    "search_network",
+    "search_users",
+}
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
 )

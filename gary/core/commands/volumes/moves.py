@@ -18,6 +18,7 @@ from gary.core.commands.replication.handovers import begin_handover, cancel_hand
 from gary.core.commands.replication.survey import survey
 from gary.core.commands.volumes.loopback_moves import move_stateless
 from gary.core.commands.volumes.move_json import move_row
+from gary.core.commands.volumes.other_users import check_others_follow
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
@@ -79,6 +80,7 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
         return {"step": "unchanged", "slots": [slot], "from": names(to), "to": names(to)}
     if to and to not in here.cluster.alive:
         raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {names(to)} is down", "choose another node")
+    await check_others_follow(here, deployment, slot, source, to)
     arguments = {"slot": slot, "to": to, "dry_run": command.has_flag("dry_run")}
     return await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments)
 

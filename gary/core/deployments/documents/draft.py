@@ -278,9 +278,11 @@ class Draft:
         self._writes[FINDINGS, self._node] = pack(encode_findings(findings))
 
     def locate(self, claim: Location) -> None:
-        key = hashlib.blake2b(pack([self._instance, claim.name, claim.index]), digest_size=8).hexdigest()
+        """A loan has a key of its own, so that a later claim does not erase the lender."""
+        loan = [claim.lender] if claim.lender else []
+        key = hashlib.blake2b(pack([self._instance, claim.name, claim.index, *loan]), digest_size=8).hexdigest()
         self._writes[VOLUMES, f"{self._node}/{key}"] = pack(
-            [claim.name, claim.index, claim.node, claim.since, claim.turn]
+            [claim.name, claim.index, claim.node, claim.since, claim.turn, *loan]
         )
 
     def move(self, move: MoveOrder) -> None:

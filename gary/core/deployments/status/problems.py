@@ -337,6 +337,8 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                 title, fix = f"{state.name} cannot be backed up or restored", each.fix
             case ProblemCode.NO_NETWORK:
                 title, fix = f"{name} lacks its private network on {names(each.node)}", each.fix
+            case ProblemCode.DATA_OUTDATED:
+                title, fix = f"{name} does not use the current {each.name}", each.fix
             case ProblemCode.SECOND_INSTANCE:
                 title, fix = f"{name} runs twice on {names(each.node)}", each.fix
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:

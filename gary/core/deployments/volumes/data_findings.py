@@ -39,7 +39,11 @@ class DataFinding:
     def is_about_container(self) -> bool:
         """Whether the finding ends with a container or a change of its host, and not with ``gary accept``."""
         of_host = ProblemCode.NO_NETWORK, ProblemCode.ADDRESS_MISSING, ProblemCode.BACKUPS_ELSEWHERE
-        return self.is_about_instance or self.code in (ProblemCode.WRITES_OUTSIDE_MOUNTS, *of_host)
+        return self.is_about_instance or self.code in (
+            ProblemCode.WRITES_OUTSIDE_MOUNTS,
+            ProblemCode.DATA_OUTDATED,
+            *of_host,
+        )
 
 
 def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:

@@ -99,6 +99,14 @@ CONDITIONS = {
         given(objection="no"),
         {LAUNCH | Purpose.UPDATE | Purpose.KEEP: Obstacle(Code.DECLINED, "no", may_move=True)},
     ),
+    "the host lacks an address": (
+        given(missing_address="gone"),
+        {Purpose.UPDATE: Obstacle(Code.DECLINED, "gone", may_move=True)},
+    ),
+    "its addresses are not checked yet": (
+        given(has_unchecked_address=True),
+        {Purpose.UPDATE: Obstacle(Code.CONTENT, waiting_for("a check of the host's addresses"))},
+    ),
     "no range is free": (given(range_conflict="taken"), {SLOT: Obstacle(Code.NO_RANGE, "taken", may_move=True)}),
     "no host has the image": (
         given(missing_content=MissingContent("gone", is_failing=True)),
