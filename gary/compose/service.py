@@ -41,6 +41,7 @@ from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.model.identity import normalized_name
 from gary.spec import templates
+from gary.spec.at_most_once import as_at_most_once
 from gary.spec.floating_addresses import checked_address
 from gary.spec.host_data import is_network_volume, source_of, sources
 from gary.spec.limits import COUNT_MAX, NAME, REPLICAS_MAX
@@ -53,6 +54,7 @@ from gary.spec.model import (
     Mode,
     Mount,
     Order,
+    Partition,
     Port,
     Resources,
     RestartCondition,
@@ -145,6 +147,8 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     if service.restart.condition is RestartCondition.ANY and _says_unless_stopped(entries, deploy):
         service = as_unless_stopped(service)
+    if service.schedule and "partition" in gary and _is_text(gary["partition"].value, Partition.HOLD):
+        service = as_at_most_once(service)
     _check_mac_address(service, entries, problems)
     check_network(service, entries, deploy, problems)
     check_runtime(service, entry.place, entries, problems)
@@ -573,7 +577,11 @@ def _restart(entries: Entries, deploy: Entries, service_context: ServiceContext)
 def _says_unless_stopped(entries: Entries, deploy: Entries) -> bool:
     policy = _section(deploy, "restart_policy", keys.RESTART_POLICY, Problems())  # ``_restart`` reports its problems.
     written = (entry.value for entry in (entries.get("restart"), policy.get("condition")) if entry)
-    return any(isinstance(node, Text) and node.text == "unless-stopped" for node in written)
+    return any(_is_text(node, "unless-stopped") for node in written)
+
+
+def _is_text(node: Node, word: str) -> bool:
+    return isinstance(node, Text) and node.text == word
 
 
 def _parse_restart(written: str) -> RestartPolicy:

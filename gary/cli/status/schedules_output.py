@@ -13,7 +13,7 @@ from gary.cli.output.tables import TextTable
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.status import ScheduleRow, StatusReply
+    from gary.protocol.replies.status import DuplicateRow, ScheduleRow, StatusReply
 
 _RUNS_SHOWN = 10
 _STYLES = {"interrupted": PENDING, "missed": BAD}
@@ -43,6 +43,7 @@ def schedule_parts(answer: StatusReply, *, with_runs: bool = True) -> list[Rende
         "",
         Text("Schedules"),
         *(indented(_job_line(answer["name"], job)) for job in jobs),
+        *(indented(_duplicate_line(row)) for job in jobs for row in job.get("duplicates", ())),
         *(("", table) if runs else ()),
     ]
 
@@ -57,6 +58,12 @@ def _job_line(app: str, job: ScheduleRow) -> str:
         return f"{head}, next run {local_time(job['next_at'])}"
     waiting = reason_cell(job["waiting"])
     return f"{head}, due since {local_time(job['next_at'])}" + (f": {waiting}" if waiting else "")
+
+
+def _duplicate_line(row: DuplicateRow) -> str:
+    first, last = local_time(row["first_at"]), local_time(row["last_at"])
+    times = f"the run of {first}" if row["first_at"] == row["last_at"] else f"each run from {first} to {last}"
+    return f"{row['slot']}: {times} happened twice, on {' and '.join(row['node_names'])}"
 
 
 def _duration(started: float | None, ended: float | None) -> str:

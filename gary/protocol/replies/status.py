@@ -324,6 +324,16 @@ class RunRow(TypedDict):
     reason: str
 
 
+class DuplicateRow(TypedDict):
+    """Two nodes have both run the job for each scheduled time from ``first_at`` to ``last_at``."""
+
+    slot: str
+    first_at: int
+    last_at: int
+    nodes: list[str]
+    node_names: list[str]
+
+
 class ScheduleRow(TypedDict):
     """A scheduled job with its recent runs, newest first.
 
@@ -338,6 +348,7 @@ class ScheduleRow(TypedDict):
     is_late: bool
     waiting: str
     runs: list[RunRow]
+    duplicates: NotRequired[list[DuplicateRow]]
 
 
 class NetworkRow(TypedDict):

@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from gary.core.commands.node_names import listed
 from gary.core.deployments.containers.dependencies import awaited
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.duplicate_runs import duplicates
+from gary.core.deployments.jobs.last_hosts import WAIT_S, doubt
 from gary.core.deployments.jobs.run_records import Run, RunResult
-from gary.core.deployments.jobs.scheduled_runs import current_record, due_at_s, is_paused, recent_runs, result_of
+from gary.core.deployments.jobs.scheduled_runs import (
+    current_record,
+    due_at_s,
+    is_in_progress,
+    is_paused,
+    recent_runs,
+    result_of,
+)
 from gary.core.deployments.scheduling.assignment import current_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Naming
@@ -46,14 +57,34 @@ def _row(state: State, view: ClusterView, names: Naming, service: Service, now_s
         "next_at": None if next_s == math.inf else int(next_s),
         "is_paused": paused,
         "is_late": next_s <= now_s,
-        "waiting": awaited(state, view, slots[0]) if next_s <= now_s else "",
+        "waiting": _waiting(state, view, names, slots) if next_s <= now_s else "",
         "runs": [_run_row(state, view, names, slot, run) for _, slot, run in runs[:RUNS_LISTED_MAX]],
+        "duplicates": [
+            {
+                "slot": slot,
+                "first_at": each.first_s,
+                "last_at": each.last_s,
+                "nodes": list(each.nodes),
+                "node_names": list(map(names, each.nodes)),
+            }
+            for slot, records in state.runs_by_slot.items()
+            if service_of(slot) == service.name
+            for each in duplicates(records, service)
+        ],
     }
+
+
+def _waiting(state: State, view: ClusterView, names: Naming, slots: Sequence[Slot]) -> str:
+    found = next(filter(None, (doubt(state, view, slot, view.alive.__contains__) for slot in slots)), None)
+    if found is None:
+        return awaited(state, view, slots[0])
+    limit = f"for up to {WAIT_S / 60:.0f} minutes" if found.is_limited else "because of 'partition: hold'"
+    return f"waiting {limit}: {listed(list(map(names, found.unreached)))} cannot be reached, and may be running the job"
 
 
 def _next_s(state: State, view: ClusterView, service: Service, slot: Slot, now_s: float) -> float:
     record = current_record(state, slot)
-    if record is None or any(result_of(state, view, run) is RunResult.RUNNING for run in recent_runs(state, slot)):
+    if record is None or is_in_progress(state, view, slot):
         return next_time_s(service.schedule, int(now_s), service.timezone)
     return due_at_s(state, view, record, now_s)
 

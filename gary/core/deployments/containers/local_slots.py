@@ -67,7 +67,7 @@ class LocalSlots:
         self.operations = ContainerOperations(id, here)
         self.dependencies = DependencyOutages(self.restart_states, self.operations.was_stopped)
         self.facts = FactSource(id, here, sync, renumbering, view, self)
-        self.schedules = ScheduledSlots(id, here, self.operations, self.restart_states)
+        self.schedules = ScheduledSlots(id, here, sync, self.operations, self.restart_states)
         self.updater = SlotUpdater(
             id, here, self.facts, self.operations, self.restart_states, self.schedules.is_running
         )

@@ -436,6 +436,10 @@ class DocumentSync:
         """Whether this node has synced, and all its changes are on its own disk and on those of the live members."""
         return self.is_synced and not self._outbox and self._exchange.is_confirmed_by(self.live_peers())
 
+    def is_stored_by(self, node: NodeId) -> bool:
+        """Whether ``node`` is this one, or has acknowledged all the changes that this one has."""
+        return node == self._node.node or self._exchange.is_confirmed_by([node])
+
     def _is_agreed(self) -> bool:
         """Whether the live members have acknowledged all changes, and exactly they advertise the deployment."""
         here, peers = self._node, self.live_peers()

@@ -11,7 +11,10 @@ from gary.spec.limits import UNIX_TIME_MAX_S
 
 RUNS_KEPT = 5
 """How many runs of a slot are remembered."""
+SPANS_KEPT = 32
 REASON_LENGTH_MAX = 160
+
+Span = tuple[int, int]
 
 
 class RunResult(StrEnum):
@@ -44,11 +47,24 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
+class Tenure:
+    """A node's claim to be the job's last host; see ``last_hosts``.
+
+    ``after_number``: that of the last run that it knew. ``turn``: orders the claims between two runs. ``members``: the
+    first characters of the members' IDs.
+    """
+
+    after_number: int = 0
+    turn: int = 0
+    members: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class RunRecord:
     """The last ``runs`` of a slot on ``node``, oldest first, and since when the slot has had its schedule.
 
     ``generation``: the current one when this was written. ``since_s``: earlier times are not due. ``since_number``: the
-    number of the last run before that.
+    number of the last run before that. ``spans``: see ``duplicate_runs``.
     """
 
     node: NodeId
@@ -57,6 +73,8 @@ class RunRecord:
     since_s: float
     since_number: int
     runs: tuple[Run, ...] = ()
+    spans: tuple[Span, ...] = ()
+    tenure: Tenure | None = None
 
 
 def encode_runs(record: RunRecord) -> list[object]:
@@ -64,16 +82,28 @@ def encode_runs(record: RunRecord) -> list[object]:
         [run.number, run.due_s, float(run.started_s), float(run.ended_s), run.result, run.reason[:REASON_LENGTH_MAX]]
         for run in record.runs
     ]
-    return [str(record.generation), float(record.since_s), record.since_number, runs]
+    tenure = record.tenure and [record.tenure.after_number, record.tenure.turn, list(record.tenure.members)]
+    return [
+        str(record.generation),
+        float(record.since_s),
+        record.since_number,
+        runs,
+        [*map(list, record.spans)],
+        tenure,
+    ]
 
 
 def decode_runs(key: str, fields: Any) -> RunRecord:
     """Decode the result of ``encode_runs``. Raises ``ValueError`` if it is malformed."""
     node, _, slot = key.partition("/")
     match fields:
-        case [str(generation), float(since_s), int(number), [*runs], *_] if is_node_id(node) and _fit(since_s, number):
+        case [str(generation), float(since_s), int(number), [*runs], *later] if is_node_id(node) and _fit(
+            since_s, number
+        ):
             last = tuple(_decode_run(node, run) for run in runs[-RUNS_KEPT:])
-            return RunRecord(node, slot, Generation.parse(generation), since_s, number, last)
+            return RunRecord(
+                node, slot, Generation.parse(generation), since_s, number, last, _spans(later), _tenure(later)
+            )
     raise ValueError("invalid record of scheduled runs")
 
 
@@ -84,6 +114,27 @@ def _decode_run(node: NodeId, fields: object) -> Run:
         ):
             return Run(node, number, due_s, started_s, ended_s, RunResult(result), reason[:REASON_LENGTH_MAX])
     raise ValueError("invalid record of a scheduled run")
+
+
+def _spans(later: list[object]) -> tuple[Span, ...]:
+    match later:
+        case [[*spans], *_]:
+            return tuple(map(_span, spans[-SPANS_KEPT:]))
+    return ()
+
+
+def _span(fields: object) -> Span:
+    match fields:
+        case [int(first_s), int(last_s), *_] if _fit(first_s, last_s):
+            return first_s, last_s
+    raise ValueError("invalid span of scheduled runs")
+
+
+def _tenure(later: list[object]) -> Tenure | None:
+    match later:
+        case [_, [int(number), int(turn), [*members], *_], *_] if _fit(number, turn):
+            return Tenure(number, turn, tuple(member for member in members if isinstance(member, str)))
+    return None
 
 
 def _fit(*numbers: float) -> bool:

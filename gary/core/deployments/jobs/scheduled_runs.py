@@ -12,11 +12,14 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.duplicate_runs import duplicates, with_runs
+from gary.core.deployments.jobs.last_hosts import last_record
 from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, Slot, index_of, service_of
-from gary.spec import Mode, Spec
+from gary.spec import Mode, Service, Spec
+from gary.spec.at_most_once import is_at_most_once
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 
 OVERDUE_S_MIN = 60.0
@@ -40,13 +43,14 @@ def recent_runs(state: State, slot: Slot) -> list[Run]:
     return sorted(runs, key=lambda run: (run.number, run.due_s, run.node))[-RUNS_KEPT:]
 
 
-def _own_runs(state: State, node: NodeId, slot: Slot) -> tuple[Run, ...]:
-    return next((record.runs for record in state.runs_by_slot.get(slot, ()) if record.node == node), ())
+def _own_record(state: State, node: NodeId, slot: Slot) -> RunRecord | None:
+    return next((record for record in state.runs_by_slot.get(slot, ()) if record.node == node), None)
 
 
 def open_run(state: State, node: NodeId, slot: Slot) -> Run | None:
     """Return the run of ``slot`` that ``node`` has begun and not ended."""
-    return next((run for run in _own_runs(state, node, slot)[-1:] if run.result is RunResult.RUNNING), None)
+    own = _own_record(state, node, slot)
+    return own.runs[-1] if own is not None and own.runs and own.runs[-1].result is RunResult.RUNNING else None
 
 
 def is_update_after_run(state: State, promise: Promise) -> bool:
@@ -76,12 +80,15 @@ def _schedule_in(spec: Spec, slot: Slot) -> tuple[str, str, bool] | None:
 def record_with(state: State, node: NodeId, slot: Slot, now_s: float, run: Run | None = None) -> RunRecord:
     """Return the record that ``node`` writes to add or end ``run``. If the schedule is new, it applies from now on."""
     assert state.effective is not None
-    current, runs = current_record(state, slot), _own_runs(state, node, slot)
+    own = _own_record(state, node, slot) or RunRecord(node, slot, state.effective, now_s, 0)
     if run is not None:
-        runs = (*(other for other in runs if other.number != run.number), run)[-RUNS_KEPT:]
-    if current is None:
-        return RunRecord(node, slot, state.effective, now_s, last_number(state, slot), runs)
-    return replace(current, node=node, generation=state.effective, since_s=min(current.since_s, now_s), runs=runs)
+        runs = (*(other for other in own.runs if other.number != run.number), run)
+        spans = with_runs(own.spans, runs, state.service(slot) or Service(""))
+        own = replace(own, runs=runs[-RUNS_KEPT:], spans=spans)
+    if (current := current_record(state, slot)) is None:
+        return replace(own, generation=state.effective, since_s=now_s, since_number=last_number(state, slot))
+    since_s = min(current.since_s, now_s)
+    return replace(own, generation=state.effective, since_s=since_s, since_number=current.since_number)
 
 
 def last_number(state: State, slot: Slot) -> int:
@@ -93,11 +100,16 @@ def has_turn(state: State, view: ClusterView, own: Promise) -> bool:
 
     A node that hands over the slot records its last run before it withdraws, so its successor knows of that run.
     """
-    if any(_is_running(state, view, run) for run in recent_runs(state, own.slot)):
+    if is_in_progress(state, view, own.slot):
         return False
     able = (promise for promise in live_promises(state, view, own.slot) if promise.state is not PromiseState.FAILING)
     last = view.unwritable  # Such a node can neither begin a run nor withdraw.
     return not any((each.node in last, each.claim) < (own.node in last, own.claim) for each in able)
+
+
+def is_in_progress(state: State, view: ClusterView, slot: Slot) -> bool:
+    """Whether a live node runs the job. After a partition, that need not be among the ``recent_runs``."""
+    return any(_is_running(state, view, run) for record in state.runs_by_slot.get(slot, ()) for run in record.runs[-1:])
 
 
 def _is_running(state: State, view: ClusterView, run: Run) -> bool:
@@ -121,18 +133,19 @@ def overdue_times(state: State, view: ClusterView) -> Iterator[tuple[NodeId, Slo
                 yield run.node, slot, max(skipped_s, run.started_s + OVERDUE_S_MIN)
 
 
-def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float) -> float:
+def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float, waited_s: float = 0.0) -> float:
     """Return the scheduled time of the slot's next run, which may have passed. ``record`` is the current one.
 
-    One run stands for all the times that it is late for. An interrupted run is repeated, however late that is.
+    One run stands for all the times that it is late for. An interrupted run is repeated, however late that is,
+    unless the job runs at most once. ``waited_s``: a run may be this much later than usual.
     """
     if is_paused(state.spec):
         return math.inf
     service, runs = state.services[service_of(record.slot)], recent_runs(state, record.slot)
-    due_s = due_time_s(service.schedule, service.timezone, _done_until_s(record, runs, now_s), now_s)
+    due_s = due_time_s(service.schedule, service.timezone, _done_until_s(record, runs, now_s), now_s - waited_s)
     while due_s <= now_s and (later_s := next_time_s(service.schedule, int(due_s), service.timezone)) <= now_s:
         due_s = later_s
-    if due_s <= now_s or not runs or runs[-1].number <= record.since_number:
+    if due_s <= now_s or not runs or runs[-1].number <= record.since_number or is_at_most_once(service):
         return due_s
     results = {result_of(state, view, run) for run in runs if run.due_s == runs[-1].due_s}
     return min(runs[-1].due_s, int(now_s)) if results == {RunResult.INTERRUPTED} else due_s
@@ -173,6 +186,9 @@ def lasting_records(state: State) -> Iterator[RunRecord]:
         is_listed = service is not None and service.schedule != "" and (index.isdecimal() or index in state.holders)
         nodes = {run.node for run in recent_runs(state, slot)} if is_listed else set()
         current = current_record(state, slot) if is_listed else None
+        if service is not None and is_listed:
+            nodes.update(node for each in duplicates(records, service) for node in each.nodes)
+            nodes.update(last.node for last in [last_record(state, slot)] if last is not None)
         for record in records:
             is_open = record.node in state.holders and open_run(state, record.node, slot) is not None
             if record.node in nodes or record is current or is_open:

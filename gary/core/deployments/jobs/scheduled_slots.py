@@ -11,6 +11,7 @@ the image and the mounts. A run has these steps:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -20,9 +21,11 @@ from gary.core.deployments.containers.launch_gate import Clearance
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, Stop, outcome
 from gary.core.deployments.containers.restart_backoff import RestartState, run_id
+from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.last_hosts import WAIT_S, doubt, due_tenure, has_last_host
 from gary.core.deployments.jobs.run_records import Run, RunResult
 from gary.core.deployments.jobs.scheduled_runs import (
     current_record,
@@ -41,12 +44,17 @@ from gary.model import reasons
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
+from gary.spec.at_most_once import is_at_most_once
 from gary.spec.schedules import CATCH_UP_S, next_time_s
 
 CLOCK_CHECK_S = 60.0
 """How often a schedule reads the wall clock, which may have been set since."""
 START_ATTEMPTS = 3
 """A run fails if the engine refuses to start its container this many times."""
+SETTLE_S = 30.0
+"""After a partition or a boot, a node may reach most members this long before it hears from the job's last host."""
+CONFIRM_S = 1.0
+"""How often a node looks whether most members have stored its changes."""
 
 
 class ScheduledSlots:
@@ -56,17 +64,23 @@ class ScheduledSlots:
         self,
         id: DeploymentId,
         here: MemberNode,
+        sync: DocumentSync,
         operations: ContainerOperations,
         restart_states: dict[Slot, RestartState],
     ) -> None:
         self._id = id
         self._node = here
+        self._sync = sync
         self._operations = operations
         self._restart_states = restart_states
         self._due: set[Slot] = set()
         """The slots whose next run waits only for the removal of the last run's container."""
         self._removed: dict[Slot, str] = {}
         """The ``run_id`` of the container that was last removed for a new run on each slot."""
+        self._settled_at: dict[Slot, float] = {}
+        """For the slots whose next run has waited for another side: from when a majority counts, or infinity."""
+        self._unstarted: set[Slot] = set()
+        """The slots whose open run this agent has begun, and whose container it has not seen started."""
 
     def is_removed(self, container: Container) -> bool:
         """Whether an outdated listing shows the last run's container. Its exit would end the new run."""
@@ -77,6 +91,7 @@ class ScheduledSlots:
 
     def retain(self, slots: set[Slot]) -> None:
         self._removed = {slot: run for slot, run in self._removed.items() if slot in slots}
+        self._settled_at = {slot: at for slot, at in self._settled_at.items() if slot in slots}
 
     def is_idle(self, state: State, promise: Promise) -> bool:
         """Whether ``promise`` is for a scheduled job that is between runs."""
@@ -128,7 +143,9 @@ class ScheduledSlots:
         is_held = promise is not None and promise.state is not PromiseState.WITHDRAWN
         if promise is not None and is_held and not is_scheduled(state, promise):
             return replace(interrupted, reason="the service no longer has a schedule")
-        started = (container for container in present if container.state is not ContainerState.CREATED)
+        started = [container for container in present if container.state is not ContainerState.CREATED]
+        if started:
+            self._unstarted.discard(slot)
         uncopied = next(filter(None, map(self._node.replicator.follow_job, started)), None)
         if any(container.state is ContainerState.RUNNING for container in present):
             return None
@@ -150,6 +167,8 @@ class ScheduledSlots:
             return None
         if pause or (exited is not None and self._operations.was_stopped(exited)):
             return replace(interrupted, reason=pause or "the host or its container engine was restarted")
+        if not started and slot not in self._unstarted and is_at_most_once(state.service(slot)):
+            return replace(interrupted, reason="its container is gone, or the agent was restarted before it began")
         if self._is_given_up(state, slot, run, restart_state, has_exited=exited is not None):
             return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
         return None
@@ -173,6 +192,10 @@ class ScheduledSlots:
         return retry_s >= next_time_s(service.schedule, int(run.started_s), service.timezone)
 
     def _record(self, state: State, slot: Slot, run: Run, draft: Draft) -> None:
+        if run.result is RunResult.INTERRUPTED and is_at_most_once(state.service(slot)):
+            run = replace(run, result=RunResult.FAILED, reason=f"interrupted, and not repeated: {run.reason}")
+        (self._unstarted.add if run.result is RunResult.RUNNING else self._unstarted.discard)(slot)
+        self._settled_at.pop(slot, None)
         draft.record_runs(record_with(state, self._node.node, slot, self._node.clock.wall_s(), run))
         self._restart_states.pop(slot, None)
         if run.result not in (RunResult.RUNNING, RunResult.SUCCEEDED):
@@ -204,11 +227,18 @@ class ScheduledSlots:
             since_s = now_s if record is None else now_s - CLOCK_CHECK_S
             draft.record_runs(record_with(state, promise.node, slot, since_s))
             return
-        due_s, number = due_at_s(state, view, record, now_s), last_number(state, slot) + 1
+        waited_s = WAIT_S + CLOCK_CHECK_S if slot in self._settled_at else 0.0
+        due_s, number = due_at_s(state, view, record, now_s, waited_s), last_number(state, slot) + 1
         wake_up.by(clock.now + (min(due_s - now_s, CLOCK_CHECK_S) if due_s > now_s else CLOCK_CHECK_S))
+        if has_last_host(service) and self._waits_for_other_side(state, view, promise, wake_up):
+            return
         if not has_turn(state, view, promise):
             return
+        if has_last_host(service) and (tenure := due_tenure(state, promise.node, slot)):
+            draft.record_runs(replace(record_with(state, promise.node, slot, now_s), tenure=tenure))
+            return
         if due_s > now_s:
+            self._settled_at.pop(slot, None)
             if (missed_s := missed_at_s(state, record, now_s)) is not None:
                 reason = "it could not begin within an hour"
                 missed = Run(promise.node, number, int(missed_s), now_s, now_s, RunResult.MISSED, reason)
@@ -223,6 +253,32 @@ class ScheduledSlots:
             self._due.add(slot)
         else:
             self._record(state, slot, Run(promise.node, number, int(due_s), now_s), draft)
+
+    def _waits_for_other_side(self, state: State, view: ClusterView, own: Promise, wake_up: WakeUp) -> bool:
+        """Whether nodes that this one cannot reach may be running the job; see ``last_hosts``.
+
+        A node that is cut off does not find all its peers dead at once. So only those count that store its changes.
+        """
+        slot, now = own.slot, self._node.clock.now
+        if (found := doubt(state, view, slot, lambda node: False)) is None:
+            return False
+        is_outnumbered = doubt(state, view, slot, view.alive.__contains__) is not None
+        if is_outnumbered or own.boot_epoch != self._node.boot_epoch:
+            self._settled_at[slot] = math.inf
+        elif self._settled_at.get(slot) == math.inf:
+            self._settled_at[slot] = now + SETTLE_S
+        lost = (self._node.cluster.missing_since(node) for node in found.unreached if node not in view.alive)
+        until = min(lost, default=-math.inf) + WAIT_S if found.is_limited else math.inf
+        if not is_outnumbered:
+            if now < (settled_at := self._settled_at.get(slot, now)):
+                until = min(until, settled_at)
+            elif doubt(state, view, slot, self._sync.is_stored_by) is None:
+                return False
+            elif now < until:
+                wake_up.by(now + CONFIRM_S)
+        if now < until:
+            wake_up.by(until)
+        return now < until
 
     def operate(self, cleared: Clearance, present: Sequence[Container], *, is_on_disk: bool) -> None:
         """Do what replaces a start for a scheduled job: start a recorded run, or prepare the container for one."""

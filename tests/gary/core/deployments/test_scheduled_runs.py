@@ -10,7 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult, decode_runs, encode_runs
+from gary.core.deployments.jobs.duplicate_runs import duplicates
+from gary.core.deployments.jobs.last_hosts import last_record
+from gary.core.deployments.jobs.run_records import (
+    RUNS_KEPT,
+    Run,
+    RunRecord,
+    RunResult,
+    Tenure,
+    decode_runs,
+    encode_runs,
+)
 from gary.core.deployments.jobs.scheduled_runs import (
     current_record,
     due_at_s,
@@ -26,7 +36,8 @@ from gary.spec.schedules import CATCH_UP_S
 NODES = [f"{index:032x}" for index in range(1, 21)]
 A, SLOT, NOW_S = NODES[0], "job/1", 1_800_000_000
 GENERATION = Generation("a" * 32, 1, A)
-EMPTY = State(specs={GENERATION: Spec("shop", (Service("job", schedule="* * * * *"),))})
+JOB = Service("job", schedule="* * * * *")
+EMPTY = State(specs={GENERATION: Spec("shop", (JOB,))})
 VIEW = ClusterView(A, {A: 1})
 TIMES = st.integers(-(10**8), 10**8).map(lambda offset_s: NOW_S + offset_s) | st.integers(NOW_S - 7200, NOW_S + 7200)
 
@@ -62,9 +73,22 @@ def test_no_history_of_wrong_clocks_suspends_a_job_for_long_or_repeats_its_last_
 def test_compaction_keeps_few_records_and_changes_no_decision(runs: list[tuple[str, int]]) -> None:
     state = after(*runs)
     compacted = replace(state, runs=tuple(lasting_records(state)))
-    assert len(compacted.runs) <= RUNS_KEPT + 1
+    found = duplicates(state.runs, JOB)
+    assert len(compacted.runs) <= RUNS_KEPT + 1 + 2 * len(found)
+    assert duplicates(compacted.runs, JOB) == found
+    assert last_record(compacted, SLOT) == last_record(state, SLOT)
     assert recent_runs(compacted, SLOT) == recent_runs(state, SLOT)
     assert next_due_s(compacted, NOW_S) == next_due_s(state, NOW_S)
+
+
+@given(*[st.sets(st.integers(0, 40))] * 2)
+def test_exactly_the_times_that_two_nodes_have_run_are_duplicates(first: set[int], second: set[int]) -> None:
+    runs = sorted(
+        (NOW_S + 60 * minute, node) for node, minutes in zip(NODES, (first, second), strict=False) for minute in minutes
+    )
+    found = duplicates(after(*((node, time_s) for time_s, node in runs)).runs, JOB)
+    times = [time_s for each in found for time_s in range(each.first_s, each.last_s + 1, 60)]
+    assert sorted(times) == sorted(NOW_S + 60 * minute for minute in first & second)
 
 
 def test_compaction_drops_the_records_of_a_service_without_a_schedule() -> None:
@@ -74,7 +98,8 @@ def test_compaction_drops_the_records_of_a_service_without_a_schedule() -> None:
 
 def test_a_record_survives_its_encoding() -> None:
     record = RunRecord(A, SLOT, GENERATION, 5.0, 2, (Run(A, 3, 60, 60.5, 70.0, RunResult.FAILED, "why"),))
-    assert decode_runs(f"{A}/{SLOT}", msgpack.unpackb(msgpack.packb(encode_runs(record)))) == record
+    for each in (record, replace(record, spans=((0, 60),), tenure=Tenure(3, 1, ("abc",)))):
+        assert decode_runs(f"{A}/{SLOT}", msgpack.unpackb(msgpack.packb(encode_runs(each)))) == each
 
 
 @given(st.integers(0, 5), st.none() | st.floats() | st.integers() | st.text() | st.lists(st.integers()))
