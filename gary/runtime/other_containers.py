@@ -108,9 +108,19 @@ class OtherVolume:
 
 
 @dataclass(frozen=True, slots=True)
+class OtherAttachment:
+    """A running container of ``project``, outside Gary, is in the engine's ``network``."""
+
+    network: str
+    container: str
+    project: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class EngineSurvey:
     containers: tuple[OtherContainer, ...] = ()
     volumes: tuple[OtherVolume, ...] = ()
+    attachments: tuple[OtherAttachment, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

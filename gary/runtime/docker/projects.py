@@ -33,6 +33,7 @@ from gary.runtime.other_containers import (
     SWARM_STACK,
     EngineSurvey,
     LayerFiles,
+    OtherAttachment,
     OtherContainer,
     OtherVolume,
     parse_container,
@@ -75,8 +76,9 @@ class DockerProjects:
             others = {str(entry["Id"]) for entry in entries} - {container.id for container in ours}
             named = [volume for volume in volumes if not container_config.is_anonymous(str(volume["Name"]))]
             found = [*await self._with_causes_of_exits(await self._inspected(sorted(others))), *ours]
+            attached = tuple(each for entry in entries if entry["Id"] in others for each in _attachments(entry))
             return await asyncio.to_thread(
-                lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)))
+                lambda: EngineSurvey(tuple(map(self._resolved, found)), tuple(map(self._volume, named)), attached)
             )
 
     async def _with_causes_of_exits(self, containers: Sequence[OtherContainer]) -> list[OtherContainer]:
@@ -254,6 +256,13 @@ def _of_gary(entry: Mapping[str, Any]) -> OtherContainer | None:
         is_running=summary.state is ContainerState.RUNNING,
         mounts=parse_mounts(entry),
     )
+
+
+def _attachments(entry: Mapping[str, Any]) -> list[OtherAttachment]:
+    labels, name = entry.get("Labels") or {}, str(min(entry.get("Names") or [entry["Id"]], key=len)).lstrip("/")
+    project = str(labels.get(COMPOSE_PROJECT) or labels.get(SWARM_STACK) or "")
+    networks = (entry.get("NetworkSettings") or {}).get("Networks") or ()
+    return [OtherAttachment(str(network), name, project) for network in networks if entry.get("State") == "running"]
 
 
 def _is_empty(path: str) -> bool:

@@ -144,7 +144,7 @@ async def update(
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
             encode(spec)
-    is_new = _differs(state.spec, spec) or state.is_failing
+    is_new = _differs(state.spec, spec) or state.is_failing or bool(seeding.loans)
     planned = plan_change(here, command, deployment.id, state, spec, seeding, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new
     if command.has_flag("dry_run"):
