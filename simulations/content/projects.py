@@ -8,7 +8,7 @@ from typing import Any
 from gary.core.io.io_requests import IoFailure, ProjectRequest
 from gary.core.io.project_requests import AdoptVolumes, FindLayerFiles, RemoveNetworks, StopOthers
 from gary.runtime.layer_files import layer_files
-from gary.runtime.other_containers import OtherContainer, OtherVolume
+from gary.runtime.other_containers import OtherAttachment, OtherContainer, OtherVolume
 
 REQUEST_S = 0.005
 STOP_S = 1.0
@@ -24,6 +24,7 @@ class Projects:
 
     containers: list[OtherContainer] = field(default_factory=list)
     volumes: list[OtherVolume] = field(default_factory=list)
+    attachments: list[OtherAttachment] = field(default_factory=list)
     stopped: list[set[str]] = field(default_factory=list)
     stop_error: str = ""
     adopted: dict[str, dict[str, str]] = field(default_factory=dict)

@@ -23,7 +23,7 @@ from simulations.host import Host
 
 def survey_engine(host: Host, request: SurveyEngine) -> Steps[EngineSurvey]:
     yield REQUEST_S
-    return EngineSurvey(tuple(host.projects.containers), _volumes(host))
+    return EngineSurvey(tuple(host.projects.containers), _volumes(host), tuple(host.projects.attachments))
 
 
 def inspect_data(host: Host, request: InspectData) -> Steps[InspectedData]:

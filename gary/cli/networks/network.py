@@ -26,7 +26,7 @@ def create(
     """Create a network that applications can share.
 
     To use it, declare it with 'external: true' in a Compose file. Other users can do so after you give them access with
-    'gary grant'. 'gary deploy' also creates the network if it is missing.
+    'gary grant'. 'gary deploy' creates a missing network only if the file gives it a 'name' without 'external'.
     """
     from gary.spec import shared_network, to_json
 

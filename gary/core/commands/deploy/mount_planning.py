@@ -34,6 +34,7 @@ from gary.core.commands.volumes.mounts.initial_contents import (
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult, search_paths
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.borrowed_data import named_data
 from gary.core.deployments.volumes.chosen_locations import with_locations
 from gary.core.deployments.volumes.data_places import with_retained
 from gary.core.host.resources import AvailableResources
@@ -52,9 +53,32 @@ if TYPE_CHECKING:
 async def plan_data(
     here: CommandedNode, spec: Spec, granted: Deployment | None, command: Command
 ) -> tuple[Spec, MountPlan, TakeOverPlan | None]:
-    """Plan the mounts. If there is new data, first search the hosts for what the application has outside Gary."""
+    """Plan the mounts, first those of data that other applications use too."""
+    id, deployment, seeding = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted), MountPlan()
+    # A key with the role deploy neither gets the data of another application nor learns of it.
+    if command.is_confined or not named_data(spec):
+        return await _plan_own_data(here, spec, granted, command, seeding)
+    from gary.core.commands.deploy.borrowed_data import search_users
+
+    users = await search_users(
+        here, State() if deployment is None else deployment.state, spec, _hosts(here, id, command)
+    )
+    if not command.has_flag("take_over"):
+        users.plan_loans(spec, seeding, "")
+    spec, seeding, take_over = await _plan_own_data(here, spec, granted, command, seeding)
+    if take_over is not None:
+        users.plan_loans(spec, seeding, take_over.node)
+    seeding.locations += seeding.loans
+    users.plan_lending(spec, seeding)
+    return spec, seeding, take_over
+
+
+async def _plan_own_data(
+    here: CommandedNode, spec: Spec, granted: Deployment | None, command: Command, seeding: MountPlan
+) -> tuple[Spec, MountPlan, TakeOverPlan | None]:
+    """If there is new data, first search the hosts for what the application has outside Gary."""
     id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
-    seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
+    take_over, state = None, State() if deployment is None else deployment.state
     has_new_data = services_with_new_data(state, spec) or any(newly_read_data(state, spec, s) for s in spec.services)
     if command["use_data"] and not has_new_data:
         seeding.notes.append("--use-data has no effect, because this deploy adds no volume or path")
@@ -77,7 +101,9 @@ async def plan_data(
     if take_over is not None:
         if deployment is None:
             from gary.core.commands.deploy.left_files import with_left_files
+            from gary.core.commands.networks.name_check import check_take_over
 
+            await check_take_over(here, command, spec, take_over.node)
             take_over = await with_left_files(here, spec, take_over)
             deployment = still_to_deploy(here, spec.name, granted)
         return await plan_mounts(here, spec, deployment, command, seeding, None, take_over), seeding, take_over
@@ -103,7 +129,7 @@ async def plan_mounts(
     hosts are searched, and the plan is made again from the state after that.
     """
     id, spec = here.enrolment.id_of(given.name), given
-    state = State() if deployment is None else deployment.state
+    state = with_locations(State() if deployment is None else deployment.state, seeding.loans)
     spec = restored_specs.with_unfinished_restore(state, spec)
     spec = with_planned_sources(here, command, state, spec)
     if deployment is not None:

@@ -27,6 +27,7 @@ from gary.core.commands.member_engines import (
     parse_registry_credentials,
     rejecting_invalid_arguments,
 )
+from gary.core.commands.networks.name_check import check_network_names
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
@@ -71,6 +72,8 @@ async def resolve(
         check_not_expelled(here)
     if deployment is not None:
         check_name_available(deployment, spec, command)
+    if command.operation is ops.RESOLVE and not (deployment and deployment.state.drill):
+        await check_network_names(here, command, deployment and deployment.state.spec, spec)
     image_requests = _image_requests(here, spec, deployment)
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.send)

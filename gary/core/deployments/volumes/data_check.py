@@ -59,7 +59,9 @@ def misplaced_data(
     if len(nodes) > 1:
         hint = "deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
         return MissingContent(f"its data is on several hosts ({described(needed, name_of)}); {hint}", is_failing=True)
-    return None if nodes <= {here.node} else MissingContent(f"its data is elsewhere ({described(needed, name_of)})")
+    if not nodes <= {here.node}:
+        return MissingContent(f"its data is elsewhere ({described(needed, name_of)})")
+    return here.borrowers.lack(id, service)
 
 
 def _has_unrecorded_data(state: State, slot: Slot) -> bool:

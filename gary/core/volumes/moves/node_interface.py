@@ -30,4 +30,5 @@ class MovingNode(MemberNode, Protocol):
 
 
 def owner_of(here: MovingNode, deployment: Deployment, slots: Iterable[Slot]) -> DataOwner:
-    return DataOwner(deployment.id, deployment.name, here.node, services_of(deployment.state, slots))
+    services = services_of(deployment.state, slots)
+    return DataOwner(deployment.id, deployment.name, here.node, services, here.borrowers.of(deployment.id))

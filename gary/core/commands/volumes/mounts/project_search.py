@@ -66,7 +66,7 @@ async def search_project(here: CommandedNode, id: DeploymentId, spec: Spec) -> P
             search.declining.append(node)
         else:
             try:
-                search.found[node] = read(EngineSurvey, reply, bounded=True)
+                search.found[node] = read(EngineSurvey, {**reply, "attachments": []}, bounded=True)
             except SpecError as error:
                 search.unasked[node] = f"invalid reply: {error}"
     return search
