@@ -23,8 +23,8 @@ def service(script: str = SERVE, **more: Any) -> dict[str, Any]:
 def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_down(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1)
     services = {
-        "checked": service(healthcheck=CHECK),
-        "plain": service(restart="on-failure"),
+        "checked": service(f"mv /sick /cured 2>/dev/null; {SERVE}", healthcheck=CHECK),
+        "plain": service(),
         # This container keeps the engine alive during a shutdown, after the others have exited.
         "slow": service("exec sleep 1000000", stop_grace_period="2s"),
     }
@@ -50,11 +50,14 @@ def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_d
     }
 
     # No check passes after this pause, so the engine reports no change. The agent's periodic poll would take 30 s.
+    started = host.engine.started_at(ids["checked/1"])
     host.docker("exec", ids["checked/1"], "touch", "/sick")
     host.docker("pause", ids["checked/1"])
     host.docker("unpause", ids["checked/1"])
     hosts.eventually(lambda: slots()["checked/1"]["restarts"] == 1, 20.0, "the unhealthy container is noticed")
-    hosts.eventually(lambda: slots()["checked/1"]["container"] != ids["checked/1"], TIMEOUT_S, "it is replaced")
+    hosts.eventually(lambda: host.engine.started_at(ids["checked/1"]) != started, TIMEOUT_S, "it is restarted")
+    hosts.eventually(is_converged, TIMEOUT_S, "it is healthy")
+    host.docker("exec", ids["checked/1"], "ls", "/cured")
     previous = host.agent.run("logs", "shop/checked", "--previous")
     assert previous.output == "checked/1 | listening\nchecked/1 | health check: no water\n", previous.talk
 
@@ -67,7 +70,7 @@ def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_d
 def test_only_docker_stop_leaves_a_container_stopped(hosts: Cluster, is_socket_activated: bool) -> None:
     (host,) = hosts.start_agents(1)
     slow = service("exec sleep 1000000", stop_grace_period="4s", restart="unless-stopped")
-    hosts.deploy(host, {"name": "shop", "services": {"web": service(restart="unless-stopped"), "slow": slow}})
+    hosts.deploy(host, {"name": "shop", "services": {"web": service(), "slow": slow}})
     web = next(each.id for each in host.running() if each.slot == "web/1")
 
     def wait_for(state: str, running: int) -> None:
@@ -98,3 +101,33 @@ def test_only_docker_stop_leaves_a_container_stopped(hosts: Cluster, is_socket_a
     assert "web/1 stopped" in host.agent.run("status", "shop").output
     host.docker("start", web)
     wait_for("whole", 2)
+
+
+def test_a_finished_program_stays_finished_and_a_kept_container_outlasts_a_failed_start(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    once = service("echo ran; until rm /go; do sleep 0.2; done 2>/dev/null")
+    hook = {"command": ["sh", "-c", "! rm /bad-hook"]}
+    web = service(network_mode="bridge", post_start=[hook], command=["/bin/sh", "-c", SERVE])
+    hosts.deploy(host, {"name": "shop", "services": {"once": once, "web": web}})
+    ids = {each.slot: each.id for each in host.running()}
+
+    def wait_for(text: str) -> None:
+        hosts.eventually(lambda: text in " ".join(host.agent.run("status", "shop").output.split()), TIMEOUT_S, text)
+
+    host.agent.stop()
+    host.docker("exec", ids["once/1"], "touch", "/go")
+    host.docker("wait", ids["once/1"])
+    host.agent.start()
+    wait_for("completed")
+    host.engine.restart()
+    hosts.eventually(lambda: [each.id for each in host.running()] == [ids["web/1"]], TIMEOUT_S, "only the server runs")
+    assert host.docker("logs", ids["once/1"]).split() == ["ran"]
+
+    host.docker("exec", ids["web/1"], "touch", "/bad-hook")
+    host.agent.gary("restart", "shop/web")
+    assert [each.id for each in host.running()] == [ids["web/1"]]
+    host.docker("exec", ids["web/1"], "mv", "/bin/sh", "/sh")
+    host.agent.gary("restart", "shop/web", "--detach")
+    wait_for("the container is kept with its files")
+    assert ids["web/1"] in host.docker("ps", "--all", "--quiet", "--no-trunc")
+    host.agent.gary("restart", "shop/web", "--recreate")

@@ -113,7 +113,7 @@ def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hos
         home.docker("build", "--tag", "db:latest", "-", stdin=f"FROM {IMAGE}\nVOLUME /anonymous\nRUN echo old > /v")
         db = service(image="db:latest", restart="always", volumes=["data:/named", "./files:/relative"])
         web = service(restart="on-failure", stop_signal="SIGKILL", ports=["8080:80"], depends_on=["db"])
-        file = compose_file("store", db=db, web=web)
+        file = compose_file("store", db=db, web=web, load=service(command=["echo", "loaded"]))
         path = write(home, project, file)
         compose(home, path, "up", "--detach")
         home.docker("tag", IMAGE, "db:latest")
@@ -133,6 +133,8 @@ def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hos
         assert re.findall(r"\S+ has \d+ files? in: .*", done.talk) == ["store-web-1 has 1 file in: /srv/a"]
         assert "A /srv/a" in home.docker("diff", "store-web-1")
         assert "Stop store-web-1, store-db-1, in that order" in done.talk
+        assert "load/1 replaces store-load-1, which has finished" in done.talk
+        assert "loaded" not in laptop.agent.run("logs", "store/load").output
         assert hosts.running()[home.name] == ["db/1", "web/1"]
         assert under_compose(home) == []
         assert [starts(home, "db/1", directory) for directory in DATA] == [[hostname] * 2] * 3
