@@ -14,11 +14,13 @@ from typing import Final
 from gary.compose.errors import Problems
 from gary.compose.tree import Items, Table, Text, under
 from gary.spec import Network, Service
+from gary.spec.routing_labels import routing_labels
 
 _ADDRESS: Final = re.compile(r"(?<![\w.])\d{1,3}(?:\.\d{1,3}){3}(?![\w.]|/\d(?<!/3))")
 """One address, which does not begin a range."""
-_ABOUT_CLIENTS: Final = re.compile(r"(?i)trust|allow|whitelist|forwarded|real.?ip|proxies")
-_ABOUT_LISTENING: Final = re.compile(r"(?i)(?<![a-z])(bind|listen)(?![a-z])")
+_ABOUT_CLIENTS: Final = re.compile(r"(?i)trusted.?(prox|ip)|forwarded.allow|real.?ip.from")
+_ABOUT_LISTENING: Final = re.compile(r"(?i)(.*[_.-])?(bind|listen)([_.-]?(addr|address|ip|host))?")
+"""The whole name of a setting for the address to listen on."""
 
 
 def check_fixed_addresses(
@@ -28,14 +30,15 @@ def check_fixed_addresses(
     gateways = {_gateway(network, tree) for network in networks.values() if network.subnet} - owners.keys()
     for service in services if gateways or owners else ():
         for key, name, value in _settings(service):
-            for address in _ADDRESS.findall(value):
+            has_subnet = any(network.subnet and network.subnet in value for network in networks.values())
+            for address in () if has_subnet else _ADDRESS.findall(value):
                 if address in gateways:
                     reason = f"cannot use {address} as the network's gateway: each node has a gateway of its own"
                     hint = "To reach the node, use host-gateway under extra_hosts; to trust clients, use the subnet"
-                elif address in owners and _ABOUT_CLIENTS.search(name):
+                elif owners.get(address, service.name) != service.name and _ABOUT_CLIENTS.search(name):
                     reason = f"{owners[address]} can be reached at {address}, but does not connect from that address"
                     hint = "Use the network's subnet"
-                elif owners.get(address) == service.name and _ABOUT_LISTENING.search(name):
+                elif owners.get(address) == service.name and _ABOUT_LISTENING.fullmatch(name):
                     reason = f"cannot listen on {address}: it leads to the service, but is on none of its containers"
                     hint = "Listen on 0.0.0.0"
                 else:
@@ -53,7 +56,7 @@ def _gateway(network: Network, tree: Table) -> str:
 
 def _settings(service: Service) -> Iterator[tuple[str, str, str]]:
     """Yield the Compose key of each setting that may have an address, the setting's name, and its value."""
-    for key, pairs in (("environment", service.environment), ("labels", service.labels)):
+    for key, pairs in (("environment", service.environment), ("labels", routing_labels(service, service.labels))):
         yield from ((key, name, value) for name, value in pairs)
     words = service.command or ()
     for before, word in zip(("", *words), words, strict=False):

@@ -61,6 +61,10 @@ def test_a_setting_that_needs_an_address_which_only_one_host_would_have_is_refus
     [
         "environment: ['DNS=172.20.0.3#53', 'ADVERTISE=172.20.0.2', 'OTHER=172.20.0.10']",
         "environment: ['TRUSTED_PROXIES=172.20.0.1/24'], dns: 172.20.0.3",
+        "environment: ['ALLOWED_HOSTS=172.20.0.2,172.20.0.3', 'TRUSTED_PROXIES=172.20.0.2']",
+        "environment: ['CORS_ALLOW=http://172.20.0.3', 'TRUSTED_DOMAINS=172.20.0.3', 'BIND_SERVER=172.20.0.2']",
+        "environment: ['ADVERTISED_LISTENERS=172.20.0.2:9092'], labels: ['note=the gateway is 172.20.0.1']",
+        "environment: ['TRUSTED_PROXIES=172.20.0.1,172.20.0.3,172.20.0.0/24']",
         "command: --bind 0.0.0.0 --peer 172.20.0.2",
     ],
 )
