@@ -43,9 +43,9 @@ def with_proxies(
             found.append(_served(service, proxies[service.name], services, written[service.name], networks, problems))
             continue
         if not proxies and _is_hidden_site(service) and not _has_choice(written[service.name]):
-            reason = "a proxy on another node cannot see the routing labels of a service with this network_mode"
-            otherwise = "if its proxy has 'x-gary: {docker_socket: engine}' and runs on its node, add that here too"
-            problems.add_conflict(written[service.name].place, reason, f"{_fix_for_site(service)}; or, {otherwise}")
+            reason = "a proxy cannot see the routing labels of a service on the host's network from another node"
+            hint = f"To deploy it anyway, add 'x-gary: {{docker_socket: engine}}'. {_fix_for_site(service)}"
+            problems.add_conflict(written[service.name].place, reason, hint)
         found.append(service)
     return found
 
@@ -93,7 +93,7 @@ def _obstacle(service: Service, proxy: Proxy, services: Sequence[Service], entry
         fix = f"Add 'x-gary: {{routing_labels: [{label}]}}' to each site, and 'x-gary: {{docker_socket: cluster}}' here"
         return _Obstacle(f"it uses the label {label}, which Gary does not send to other nodes", fix)
     if site := next(filter(_is_hidden_site, services), None):
-        return _Obstacle(f"its site {site.name} has a network_mode", _fix_for_site(site))
+        return _Obstacle(f"its site {site.name} uses the host's network", _fix_for_site(site))
     return None
 
 
@@ -121,10 +121,8 @@ def _is_site(service: Service) -> bool:
 
 def _is_hidden_site(service: Service) -> bool:
     """Whether a proxy would route to ``service`` on one host, although it is in no network that a socket lists."""
-    return (service.network_mode == "host" or bool(service.network_of)) and _is_labelled(service)
+    return service.network_mode == "host" and _is_labelled(service)
 
 
 def _fix_for_site(site: Service) -> str:
-    if site.network_of:
-        return f"Move the labels of {site.name} to {site.network_of}"
-    return f"Put {site.name} into the proxy's network, or replace its labels with a route to its node's address"
+    return f"To reach {site.name} from any node, put it into the proxy's network, or route to its node's address"

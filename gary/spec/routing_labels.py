@@ -36,7 +36,8 @@ def label_remarks(spec: Spec, has_proxy: Mapping[str, bool]) -> tuple[list[str],
     notes, warnings = [], list(_size_warnings(spec))
     for network in (network for network in spec.networks if network.external_name):
         name = network.external_name
-        members = [service for service in spec.services if network.name in (service.networks or (DEFAULT_NETWORK,))]
+        joined = {service.name for service in spec.services if network.name in (service.networks or (DEFAULT_NETWORK,))}
+        members = [service for service in spec.services if (service.network_of or service.name) in joined]
         labelled = ", ".join(each.name for each in members if _selected(each, each.labels + each.service_labels))
         if proxies := ", ".join(service.name for service in members if service.docker_socket):
             notes.append(

@@ -104,6 +104,7 @@ def sites(shared_hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> It
         edge = yaml.safe_load(hosts[0].agent.run("https", "--print", "--address", ADDRESS).output)
         traefik = edge["services"]["traefik"]
         traefik |= {"image": "nginx", "stop_signal": "TERM"}  # That image has a C library.
+        del traefik["x-gary"]["docker_socket"]  # It is the default.
         traefik["environment"] = {"LEGO_CA_CERTIFICATES": "/pebble.pem"}
         traefik["volumes"] += [f"{tools / 'traefik'}:/usr/local/bin/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
         traefik["command"] += [

@@ -104,7 +104,6 @@ def test_a_proxy_with_only_a_file_of_routes_needs_no_socket():
         (NGINX, {"environment": ["VIRTUAL_HOST=a"]}, ("web",)),
         (NGINX, {}, ("db", "web")),
         (TRAEFIK, SITE | {"network_mode": "host"}, ("web",)),
-        (TRAEFIK, SITE | {"network_mode": "service:db"}, ("web",)),
         (TRAEFIK | {"network_mode": "service:db"}, SITE, ("web",)),
         (TRAEFIK | {"command": ["--providers.docker.constraints=!Label(`private`, `yes`)"]}, SITE, ("web",)),
         (TRAEFIK | ENGINE | {"network_mode": "host"}, SITE, ("web",)),
@@ -152,12 +151,13 @@ def test_a_proxy_that_would_miss_sites_is_refused_until_the_file_chooses_the_eng
     assert parse(front=front | ENGINE, web=SITE)["front"].docker_socket == ""
 
 
-@pytest.mark.parametrize(("mode", "fix"), [("host", "Put web into"), ("service:vpn", "Move the labels of web to vpn")])
-def test_a_site_that_no_proxy_of_another_application_would_see_is_refused(mode, fix):
-    with pytest.raises(ComposeErrors, match=fix):
-        parse(web=SITE | {"network_mode": mode}, vpn=SHARED)
-    parse(web=SITE | ENGINE | {"network_mode": mode}, vpn=SHARED)
-    parse(web={"labels": ["traefik.enable=false"], "network_mode": mode}, vpn=SHARED)
+def test_a_site_on_the_hosts_network_is_refused_because_no_proxy_of_another_application_would_see_it():
+    on_host = {"network_mode": "host"}
+    with pytest.raises(ComposeErrors, match=r"To deploy it anyway, add .*docker_socket: engine"):
+        parse(web=SITE | on_host)
+    parse(web=SITE | on_host | ENGINE)
+    parse(web={"labels": ["traefik.enable=false"]} | on_host)
+    parse(web=SITE | {"network_mode": "service:vpn"}, vpn=SHARED)
 
 
 WORDS = st.sampled_from(["--endpoint", "endpoint=", "tcp://relay:2375", "tcp://nas:1", "=", " ", "\n", "x"])

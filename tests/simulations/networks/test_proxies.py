@@ -110,6 +110,20 @@ def test_a_proxy_sees_the_services_of_its_own_application_in_its_networks_only()
     ]
 
 
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_sidecar_is_listed_with_its_own_labels_at_the_address_of_its_owner(is_shared):
+    proxy = Proxy()
+    vpn = Service("vpn", "img", networks=("proxy",), constraints=on("n1"))
+    web = Service("web", "img", network_mode="none", network_of="vpn", labels=LABELS)
+    if is_shared:
+        proxy.deploy(edge())
+        assert "stores the routing labels of web" in proxy.remarks(Spec("shop", (vpn, web), networks=SHARED))[0]
+    else:
+        proxy.deploy(replace(edge(), services=(*edge().services, vpn, web), networks=()))
+    _, owner, sidecar = proxy.listing.containers
+    assert (owner.labels, sidecar) == ((), owner._replace(service="web", labels=(LABELS[0], LABELS[2])))
+
+
 def test_labels_reach_a_shared_network_only_once_it_has_a_proxy_and_each_deploy_says_so():
     proxy = Proxy()
     assert "no proxy in the shared network 'proxy'" in proxy.remarks(site())[1]

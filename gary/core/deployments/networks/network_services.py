@@ -222,7 +222,7 @@ def guests(
 
     ``slots``: the slots that have, or may have, a container on this node.
     """
-    node = view.node
+    node, others = view.node, state.services.values() if state.network_owners else ()
     for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
         promise, wanted = state.promise(node, slot), state.service(slot)
         present = None if promise is None else state.versions.promised(promise)
@@ -259,6 +259,6 @@ def guests(
                         host,
                         boot_epoch,
                         bool(service.docker_socket),
-                        routing_of(running, wanted, () if promise is None else promise.exposed),
+                        routing_of(running, wanted, () if promise is None else promise.exposed, others),
                     ),
                 )

@@ -73,9 +73,8 @@ def _containers(application: str, name: str, service: _Service) -> Iterator[List
     has_current = not all(routing.is_outdated for routing, _ in service.replicas.values())
     for (index, node), (routing, addresses) in sorted(service.replicas.items()):
         if not (has_current and routing.is_outdated):
-            yield ListedContainer(
-                application, name, index, node, tuple(addresses.items()), routing.ports, routing.labels
-            )
+            for each, labels in ((name, routing.labels), *routing.sidecars):
+                yield ListedContainer(application, each, index, node, tuple(addresses.items()), routing.ports, labels)
 
 
 _Found = Iterator[tuple[NetworkService, Labels, Iterable[_Replica]]]
@@ -84,12 +83,13 @@ _Found = Iterator[tuple[NetworkService, Labels, Iterable[_Replica]]]
 
 def _own(network: ProxyNetwork) -> _Found:
     state, view = network.state, network.view
+    others = state.services.values() if state.network_owners else ()
     for connected in services_in(state, view, network.name).values():
         replicas, service, healthy = [], connected.service, set(connected.healthy)
         for replica in (each for each in connected.replicas if each.address in healthy):
             promise = reachable(state, view, replica.slot)
             assert promise is not None
-            routing = routing_of(state.versions.promised(promise) or service, service, promise.exposed)
+            routing = routing_of(state.versions.promised(promise) or service, service, promise.exposed, others)
             replicas.append(_Replica(index_of(replica.slot), promise.node, replica.address, routing))
         if connected.replicas:
             yield connected, routing_labels(service, service.service_labels), replicas
