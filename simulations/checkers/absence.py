@@ -143,7 +143,7 @@ def _is_promised_healthy(state: State, host: Host, container: Container, present
     """
     labels = container.labels
     promise = state.promise(host.node, labels.slot)
-    if promise is None or promise.state is not PromiseState.HEALTHY or labels.wiring:
+    if promise is None or promise.state is not PromiseState.HEALTHY or (labels.wiring and host.private_network):
         return False
     of_slot = [
         other for other in present if (other.labels.deployment, other.labels.slot) == (labels.deployment, labels.slot)

@@ -53,7 +53,8 @@ class PausedContainers(Checker):
         promise = _promise_for(host, container)
         if promise is None or promise.reason_code is not ReasonCode.PAUSED:
             return
-        if isinstance(request, StopContainer) and not container.labels.wiring and _is_wanted(host, container, promise):
+        may_be_rewired = container.labels.wiring and host.private_network
+        if isinstance(request, StopContainer) and not may_be_rewired and _is_wanted(host, container, promise):
             self.found(cluster, f"{host.name} stopped {promise.slot}, which an operator has paused")
         elif isinstance(request, FreezeContainer) and not request.is_frozen:
             self.found(cluster, f"{host.name} thawed {promise.slot}, which an operator has paused")

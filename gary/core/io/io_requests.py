@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from gary.core.io.base import IoRequest, T, T_co
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
-from gary.runtime.base import Volume
+from gary.runtime.base import Attachment, Volume
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
@@ -221,6 +221,15 @@ class AnswerNames(IoRequest[None]):
     """Request to serve DNS for these networks, without changing the rest of their configuration."""
 
     networks: tuple[PrivateNetwork, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ReconnectContainer(IoRequest[None]):
+    """Request to connect a running Docker container to those of its networks that it has lost."""
+
+    container_id: str
+    attachments: tuple[Attachment, ...]
+    mac_address: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,9 @@ class ContainerLinks(Protocol):
     async def reconnect(self, container: str, bridge: str) -> bool:
         """Give the container a new device if it has lost its address on ``bridge``. Return whether it had."""
 
+    def list_again(self) -> None:
+        """Have the containers listed for the core, which knows the networks that each of them must be in."""
+
 
 async def keep_connected(engine: ContainerLinks) -> None:
     """Check once, and then whenever a veth device is deleted or set down, until cancelled."""
@@ -51,6 +54,7 @@ async def keep_connected(engine: ContainerLinks) -> None:
                 _log.debug("cannot check the containers' network devices: %s", failure)
                 await asyncio.sleep(RETRY_S)
             else:
+                engine.list_again()  # 'docker network disconnect' deletes a device too.
                 await is_due.wait()
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from gary.core.io.fence_requests import ChangeFences, FenceRequest, PrepareLease
 from gary.core.io.io_requests import (
@@ -17,6 +17,7 @@ from gary.core.io.io_requests import (
     FindRouteLimits,
     ListRoutes,
     ProbeTunnel,
+    ReconnectContainer,
     TakenPorts,
     WatchPaths,
 )
@@ -37,6 +38,11 @@ PREPARED_MAX = 4
 
 _log = logging.getLogger("gary")
 _handler = fails_with(NetworkFailed, RuntimeFailure)
+
+
+@runtime_checkable
+class _Reconnecting(Protocol):
+    async def reconnect(self, container_id: str, attachments: Sequence[Attachment], mac_address: str) -> None: ...
 
 
 class HostNetworks:
@@ -93,6 +99,12 @@ class HostNetworks:
     async def answer_names(self, request: AnswerNames) -> None:
         assert self._network is not None
         await self._network.answer_names(request.networks)
+
+    @_handler
+    async def reconnect(self, request: ReconnectContainer) -> None:
+        for runtime in self._runtimes.values():
+            if isinstance(runtime, _Reconnecting):
+                await runtime.reconnect(request.container_id, request.attachments, request.mac_address)
 
     @_handler
     async def probe_tunnel(self, request: ProbeTunnel) -> Mapping[bytes, int]:

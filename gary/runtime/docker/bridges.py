@@ -68,23 +68,25 @@ class Bridges:
 
     async def rejoin(self, container_id: str, request: StartRequest) -> None:
         """Connect a stopped container to the networks that were pruned. It remembers them by their former ids."""
+        await self.reconnect(container_id, request.attachments, request.service.mac_address)
+
+    async def reconnect(self, container_id: str, attachments: Sequence[Attachment], mac_address: str) -> None:
+        """Connect a container to each of its networks that it lacks, and create those that were removed."""
         found = await self._request("GET", f"containers/{container_id}/json")
-        for attachment in request.attachments:
+        for attachment in attachments:
             await self.ensure(attachment)
             name = bridge(attachment.network)
             former = (found["NetworkSettings"]["Networks"] or {}).get(name)
-            if former is not None and former["NetworkID"] in (
-                "",
-                (await self._request("GET", f"networks/{name}"))["Id"],
-            ):
-                continue
-            if former is not None:
+            # A failed attempt leaves a running container with an entry that has no address.
+            if former is not None and (former.get("IPAddress") or not found["State"].get("Running")):
+                if former["NetworkID"] in ("", (await self._request("GET", f"networks/{name}"))["Id"]):
+                    continue
                 await self._request(
                     "POST", f"networks/{name}/disconnect", data={"Container": container_id, "Force": True}
                 )
             settings = networks.endpoint(attachment)
-            if request.service.mac_address and attachment is request.attachments[0]:
-                settings["MacAddress"] = request.service.mac_address
+            if mac_address and attachment is attachments[0]:
+                settings["MacAddress"] = mac_address
             await self._request(
                 "POST", f"networks/{name}/connect", data={"Container": container_id, "EndpointConfig": settings}
             )

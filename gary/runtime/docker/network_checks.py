@@ -22,7 +22,10 @@ _TEST_NETWORK: Final = {"Name": "gary-check", "CheckDuplicate": True, "IPAM": {"
 class DockerNetworkChecks:
     """``is_local_docker`` tells, once connected, whether the engine is Docker on this host."""
 
-    def __init__(self, connection: Connection, is_local_docker: Callable[[], bool]) -> None:
+    def __init__(
+        self, connection: Connection, is_local_docker: Callable[[], bool], list_again: Callable[[], None]
+    ) -> None:
+        self.list_again = list_again
         self._connection, self._is_local_docker = connection, is_local_docker
 
     async def bridges(self) -> Collection[str] | None:

@@ -57,8 +57,12 @@ def joined(container: Mapping[str, Any]) -> Collection[str]:
 
 
 def private_ids(container: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the sorted IDs of the private networks that a listed or inspected container is connected to."""
-    return tuple(sorted(filter(None, map(network_at, joined(container)))))
+    """Return the sorted IDs of the private networks in which a listed or inspected container has an address.
+
+    After a failed attempt to connect it, Docker lists the network without one.
+    """
+    places = (container.get("NetworkSettings") or {}).get("Networks") or {}
+    return tuple(sorted(filter(None, (network_at(name) for name, at in places.items() if at.get("IPAddress")))))
 
 
 def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[str]) -> None:

@@ -31,6 +31,7 @@ from gary.runtime.docker.bridges import Bridges
 from gary.runtime.docker.connection import NAME, Connection, Refused
 from gary.runtime.docker.container_config import LABEL_NODE
 from gary.runtime.docker.creation import Creation
+from gary.runtime.docker.errors import shorten_error
 from gary.runtime.docker.events import Events
 from gary.runtime.docker.images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker.inventory import Inventory
@@ -41,6 +42,7 @@ from gary.runtime.docker.network_checks import DockerNetworkChecks
 from gary.runtime.docker.other_writers import OtherWriters
 from gary.runtime.docker.pull_stream import Pulls
 from gary.runtime.errors import (
+    RuntimeFailure,
     VolumeKept,
 )
 from gary.runtime.linux.host import is_in_container, listening_ports
@@ -112,7 +114,11 @@ class DockerRuntime:
         self._log_rotation.forget()
 
     def network_checks(self) -> DockerNetworkChecks:
-        return DockerNetworkChecks(self._connection, lambda: not self._connection.is_podman and not self._is_remote)
+        return DockerNetworkChecks(
+            self._connection,
+            lambda: not self._connection.is_podman and not self._is_remote,
+            self._inventory.poll_is_due.set,
+        )
 
     async def capacity(self) -> Capacity:
         async with self._connection.engine(REQUEST_S_MAX) as docker:
@@ -169,6 +175,14 @@ class DockerRuntime:
         await self._connection.connect()
         if not self._connection.is_podman:
             await self._bridges.ensure(attachment)
+
+    async def reconnect(self, container_id: str, attachments: Sequence[Attachment], mac_address: str) -> None:
+        try:
+            await self._bridges.reconnect(container_id, attachments, mac_address)
+        except Refused as error:
+            raise RuntimeFailure(shorten_error(error.detail)) from error
+        finally:
+            self._inventory.poll_is_due.set()
 
     async def keep_networks(self, wanted: Collection[str]) -> None:
         await self._bridges.keep(wanted)

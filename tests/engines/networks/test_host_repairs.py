@@ -15,9 +15,10 @@ import pytest
 
 from gary.model.host_faults import HostFault
 from tests.engines.applications import SLEEP
+from tests.engines.engines import IMAGE
 from tests.engines.host_faults import changed_address, clone
 from tests.engines.hosts import Cluster, Host, cluster
-from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, ROUTER, Inside, answering, reaches, service
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, ROUTER, TUNNEL_PORT, Inside, answering, reaches, service
 from tests.engines.requirement import require_engines
 
 pytestmark = pytest.mark.engine
@@ -100,6 +101,56 @@ def test_the_veth_of_a_container_is_repaired_without_a_restart(shop: Cluster) ->
         timed(shop, damage, lambda: is_served(first, second))
     assert shop.placed() == started
     assert "8081" in first.docker("ps", "--format={{.Ports}}")
+
+
+def problems(host: Host) -> dict[str, str]:
+    return {row["code"]: f"{row['cause']}; {row['fix']}" for row in host.agent.ask("/v1/deployments/shop")["problems"]}
+
+
+def test_a_container_whose_network_was_removed_gets_it_back_without_a_restart(shop: Cluster) -> None:
+    first, second = shop.hosts
+    started, network, (client,) = shop.placed(), bridge_of(first), first.running()
+    first.docker("network", "disconnect", network, client.id)
+    first.docker("network", "rm", network)
+    timed(shop, "requests succeed", lambda: is_served(first, second))
+    assert shop.placed() == started
+    assert "8081" in first.docker("ps", "--format={{.Ports}}")
+
+
+@pytest.mark.soak
+def test_a_container_that_cannot_be_connected_again_is_a_problem_until_it_can(shop: Cluster) -> None:
+    first, second = shop.hosts
+    network, (client,), taken = bridge_of(first), first.running(), Inside(first, "client/1").address
+    first.agent.stop()
+    first.docker("network", "disconnect", network, client.id)
+    first.docker("run", "--detach", "--name=other", f"--network={network}", f"--ip={taken}", IMAGE, *SLEEP)
+    first.agent.start()
+    timed(shop, "it is reported", lambda: "cannot connect client/1" in problems(second).get("no_network", ""))
+    print(second.agent.run("status", "shop").output)
+    first.docker("rm", "--force", "other")
+    timed(shop, "and ends", lambda: not problems(second) and is_served(first, second))
+    assert first.running() == [client]
+
+
+@pytest.mark.soak
+def test_names_resolve_once_the_udp_port_is_freed_as_doctor_advises(pair: Cluster) -> None:
+    first, second = pair.hosts
+    rival = f"ip link add rival type vxlan id 1 dstport {TUNNEL_PORT}; ip link set rival up"
+    first.machine.run(["sh", "-ec", rival])
+    pair.start_agents(2)
+    services = {"client": service(first, *SLEEP), "web": service(second, *answering("echo hello"))}
+    services["client"]["volumes"] = ["/data"]
+    second.agent.run("deploy", "--detach", "--file", str(pair.write({"name": "shop", "services": services})))
+    timed(pair, "it is reported", lambda: "'gary doctor'" in problems(second).get("no_network", ""), DEPLOY_TIMEOUT_S)
+    print(second.agent.run("status", "shop").output, advice := first.agent.run("doctor").output)
+    assert f"UDP port {TUNNEL_PORT} is already in use" in advice
+    Inside(first, "client/1").run("touch", "/data/kept")
+    first.machine.run(["ip", "link", "delete", "rival"])
+    first.agent.stop()
+    first.agent.start()
+    timed(pair, "and ends", lambda: not problems(second))
+    reaches(pair, Inside(first, "client/1"), "web", "hello")
+    assert Inside(first, "client/1").run("ls", "/data").split() == ["kept"]
 
 
 def test_a_flushed_firewall_and_a_deleted_tunnel_are_restored(shop: Cluster) -> None:

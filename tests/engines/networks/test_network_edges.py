@@ -130,8 +130,9 @@ def test_an_update_keeps_the_name_and_hosts_without_private_networks_still_run_s
     hosts.eventually(lambda: hosts.sees(third, everyone), DEPLOY_TIMEOUT_S, "the agent is back")
     for version in ("one", "two"):
         database = service(second, *answering("echo $$VERSION")) | {"environment": {"VERSION": version}}
-        services = {"web": service(first, *SLEEP), "db": database, "plain": service(third, *SLEEP)}
+        services = {"web": service(first, *SLEEP), "db": database}
         hosts.deploy(third, {"name": "shop", "services": services})
+        hosts.deploy(third, {"name": "alone", "services": {"plain": service(third, *SLEEP)}})
         hosts.eventually_each_once(["db/1", "plain/1", "web/1"], DEPLOY_TIMEOUT_S, "all replicas run")
         reaches(hosts, Inside(first, "web/1"), "db", version)
     assert Inside(third, "plain/1").range != Inside(first, "web/1").range

@@ -15,7 +15,7 @@ from gary.cli.status.status_output import status_page
 from gary.core.agent import Agent
 from gary.network.base import Wanted
 from gary.network.memory import MemoryNetwork
-from gary.spec import Mode, Network, Service, Spec, to_json
+from gary.spec import Mode, Network, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import cluster_of, settled
@@ -82,22 +82,6 @@ def test_endpoints_shows_the_dns_names_even_on_a_member_without_containers() -> 
             name: addresses for name, addresses in applied.names if not name.endswith(".shop_default")
         }
         assert ["db", "default", *dict(applied.names)["db"]] in shown(endpoints_table(answer))
-
-
-@pytest.mark.long
-def test_several_services_on_a_host_without_networks_run_with_a_warning_that_names_it() -> None:
-    cluster = Cluster(2, 1, has_private_networks=True)
-    cluster.hosts[1].lacks_network = True
-    cluster.join_all()
-    assert cluster.run_until(cluster.sees_all, 30.0)
-    for spec, hosts in ((SHOP, ["n1"]), (replace(SHOP, services=SHOP.services[1:]), [])):
-        planned = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec)})
-        cluster.run(30.0)
-        status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
-        assert status["state"] == "whole"
-        for answer in (planned, status):
-            assert answer["without_network"] == hosts
-            assert ["n1" in line and "gary doctor" in line for line in network_warnings(answer)] == [True] * len(hosts)
 
 
 @pytest.mark.long

@@ -17,7 +17,10 @@ def network(facts: HostFacts) -> Iterable[Finding]:
     if status is None:
         return
     for obstacle in status.obstacles:
-        remedy = "fix this and restart the agent, or set network_port = 0 to disable private networks on this host"
+        remedy = (
+            "fix this and restart the agent, which then recreates the containers that lack their network; or set "
+            "network_port = 0 to disable private networks on this host"
+        )
         yield Finding("network", Severity.WARNING, obstacle, why, remedy)
     if status.failure:
         yield Finding("network", Severity.PROBLEM, status.failure, why, "the agent retries every few seconds")

@@ -9,6 +9,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.networks.addresses import networks_of
+from gary.core.deployments.networks.attachments import is_attached
 from gary.core.deployments.networks.host_networks import addresses_of
 from gary.core.deployments.networks.routing import routing_of
 from gary.model.identity import NodeId, service_of, slot_order
@@ -45,8 +46,8 @@ def local_replicas(here: CommandedNode, deployment: Deployment) -> list[Reported
         if service is None or container is None or container.state is not ContainerState.RUNNING:
             continue
         is_process = here.engines.runtime_of(container.id) == RuntimeName.PROCESS
-        is_attached = networks_of(service) and container.labels.wiring
-        addresses = addresses_of(deployment.id, state, here.node, promise.slot, service, shared) if is_attached else {}
+        is_joined = networks_of(service) and is_attached(container)
+        addresses = addresses_of(deployment.id, state, here.node, promise.slot, service, shared) if is_joined else {}
         found.append(
             {
                 "slot": promise.slot,

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import may_overlap
+from gary.core.deployments.networks.attachments import is_attached
 from gary.core.deployments.networks.traffic_targets import reachable, serves
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -150,7 +151,7 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
         service = state.versions.promised(own)
         return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
     service = state.service(slot)
-    if not container.labels.wiring and not (service and service.floating_addresses):
+    if not is_attached(container) and not (service and service.floating_addresses):
         return 0.0  # Gary sends it no traffic.
     replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
     return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from typing import Final
 
 from gary.core.deployments.containers.reconciler import Containers, promised_container
 from gary.core.deployments.documents.draft import Draft
@@ -25,7 +26,10 @@ from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId, Slot
 from gary.model.reasons import NO_SUBNET, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
-from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
+from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Service, needs_network
+
+UNATTACHED: Final = "none"
+"""The label of a container that was created on a host without private networks. Gary 0.17 left it empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +38,8 @@ class NetworkAttachments:
 
     ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
     empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any. ``restarted``: a label
-    that counts instead of the container's own (``Promise.wiring``).
+    that counts instead of the container's own (``Promise.wiring``). ``is_unattached``: it runs without its networks,
+    because this host has none. ``runs_once``: it is a job, whose run a replacement would repeat.
     """
 
     attachments: tuple[Attachment, ...] = ()
@@ -42,6 +47,8 @@ class NetworkAttachments:
     missing: str = ""
     socket: str = ""
     restarted: str = ""
+    is_unattached: bool = False
+    runs_once: bool = False
 
     @property
     def label(self) -> str:
@@ -58,10 +65,15 @@ class NetworkAttachments:
 
     def outdates(self, container: Container) -> bool:
         """Whether ``container`` was created with different network attachments, so that it must be replaced."""
+        if self.runs_once and container.labels.wiring == UNATTACHED and container.state is ContainerState.RUNNING:
+            return False
         return container.labels.wiring != "" and self.label not in ("", container.labels.wiring, self.restarted)
 
     def applied_to(self, request: StartRequest) -> StartRequest:
-        service, labels = request.service, replace(request.labels, wiring=self.label)
+        service, labels = (
+            request.service,
+            replace(request.labels, wiring=UNATTACHED if self.is_unattached else self.label),
+        )
         if self.owner is not None:
             service = replace(service, network_mode=f"container:{self.owner.id}")
         return replace(request, labels=labels, service=service, attachments=self.attachments)
@@ -85,7 +97,8 @@ def network_attachments(
         )
     networks = here.networks
     if not networks.are_on:
-        return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
+        is_unattached = bool(networks_of(service)) and here.engines.runtime_for(service) == RuntimeName.DOCKER
+        return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "", is_unattached=is_unattached)
     if reason := _range_conflict(id, here, state, service, may_move=True):
         return NetworkAttachments(missing=reason)
     shared = networks.shared(state)
@@ -96,12 +109,17 @@ def network_attachments(
     socket = networks.socket_identity(id, service) if service.docker_socket else ""
     if isinstance(socket, IoFailure):
         return NetworkAttachments(missing=socket.reason)
-    if not shared:
-        return NetworkAttachments(places, socket=socket)
-    ids, own = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}, tuple(sorted(short_names(state)))
-    return NetworkAttachments(
-        tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places), socket=socket
-    )
+    if shared:
+        ids = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}
+        own = tuple(sorted(short_names(state)))
+        places = tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places)
+    runs_once = service.is_job or bool(service.schedule) or service.restart.condition is RestartCondition.NONE
+    return NetworkAttachments(places, socket=socket, runs_once=runs_once)
+
+
+def is_attached(container: Container) -> bool:
+    """Whether the container was created with private networks, or in another container's network."""
+    return container.labels.wiring not in ("", UNATTACHED)
 
 
 def slots_to_reconnect(id: DeploymentId, here: MemberNode, state: State, containers: Containers) -> set[Slot]:

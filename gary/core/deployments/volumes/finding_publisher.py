@@ -1,4 +1,4 @@
-"""Tell the other members what this node has found wrong with a deployment's data on its host, or its certificates."""
+"""Tell the members what this node has found wrong with a deployment's data on its host, certificates or networks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from gary.core.deployments.backups.restores import missing_files
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.missing_networks import MissingNetworks
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_findings import DataFinding
@@ -26,6 +27,7 @@ class FindingPublisher:
         self._id = id
         self._node = here
         self._sync = sync
+        self._networks = MissingNetworks(id, here)
         self._certificates: CertificateWatch | None = None
 
     def publish(self, of_gate: Collection[DataFinding], wake_up: WakeUp) -> None:
@@ -40,6 +42,7 @@ class FindingPublisher:
         if state.groups:
             findings |= self._outside_writes.advance(state, published)
         findings |= self._of_certificates(state, published, wake_up)
+        findings |= self._networks.advance(state, published, wake_up)
         if published != findings:
             draft = self._sync.document.draft()
             draft.record_findings(sorted(findings))
