@@ -15,6 +15,7 @@ from gary.compose.builds import Build, in_build_order, read_build
 from gary.compose.dependencies import with_dependencies
 from gary.compose.domains import with_domains
 from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place, Problems, WarnAt, problem
+from gary.compose.external_networks import external_networks
 from gary.compose.fixed_addresses import check_fixed_addresses
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
@@ -52,6 +53,7 @@ from gary.spec.networks import network_faults
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import replication_faults
 from gary.spec.schedule_faults import schedule_faults
+from gary.spec.tie_faults import tie_faults
 from gary.text.shell_commands import shell_command
 
 Warn = Callable[[ComposeError], None]
@@ -71,6 +73,7 @@ class Application:
     - ``with_partition``: the services that set ``x-gary.partition`` explicitly.
     - ``creatable_paths``: the absolute bind mount sources that Compose would create if they are missing.
     - ``skipped``: the services that have profiles, none of which is active.
+    - ``external_networks``: the shared networks that must exist already.
     """
 
     spec: Spec
@@ -80,6 +83,7 @@ class Application:
     with_partition: frozenset[str] = frozenset()
     creatable_paths: tuple[str, ...] = ()
     skipped: frozenset[str] = frozenset()
+    external_networks: frozenset[str] = frozenset()
 
 
 def load(
@@ -149,8 +153,9 @@ def read(
     written = entries_under(tree, "services")
     with_partition = frozenset(key for key in written if under(written[key].value, "x-gary", "partition"))
     creatable_paths = short_syntax_paths(written, spec)
+    external = external_networks(spec, tree)
     return Application(
-        _canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths, left_out
+        _canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths, left_out, external
     )
 
 
@@ -241,7 +246,7 @@ def _with_claim_commands(services: Sequence[Service]) -> list[Service]:
 
 def _check_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
     """Record the conflicts between the spec's settings, each at the position of its Compose key."""
-    of_data = list(replication_faults(spec)) or divided_data_faults(spec)
+    of_data = list(replication_faults(spec)) or list(divided_data_faults(spec)) or tie_faults(spec)
     for fault in (*network_faults(spec), *of_data, *schedule_faults(spec), *address_faults(spec)):
         node: Node = tree
         place = tree.place

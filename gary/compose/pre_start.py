@@ -23,7 +23,7 @@ _OF_SERVICE: Final = (
     "depends_on",
 )
 _OF_IMAGE: Final = ("image", "platform", "pull_policy")
-_OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data", "exclude_data")
+_OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data", "exclude_data", "colocate")
 """The keys of ``x-gary`` on which services that share their data must agree."""
 
 

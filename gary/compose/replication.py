@@ -1,8 +1,8 @@
-"""Parse ``x-gary.replicate`` and ``x-gary.partition``, and apply them to the services that they cover."""
+"""Parse ``x-gary.replicate``, ``partition`` and ``colocate``, and apply them to the services that they cover."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -10,10 +10,12 @@ from gary.compose import keys, values
 from gary.compose.errors import InvalidValue, Problems
 from gary.compose.readers import one_of, parsed
 from gary.compose.tree import Entry, Node, Table, entries_under
-from gary.spec import Mode, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
+from gary.spec import Condition, Mode, Partition, Replicate, RuntimeName, Service, Spec, has_home, sharing, sources
+from gary.spec.caches import is_cache
 from gary.spec.host_data import is_anonymous
 from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
 from gary.spec.replication_defaults import with_defaults
+from gary.spec.ties import groups_of, required_ties, without_optional_ties
 
 _INTERVALS_OF_LOSS: Final = 3
 
@@ -25,7 +27,8 @@ def with_replication(
 ) -> tuple[Service, ...]:
     """Return ``services`` with ``replicate`` and ``partition`` set. ``top`` is the top-level ``x-gary``.
 
-    A service's own setting comes first, then that of a service with which it shares data, then the top-level one.
+    A service's own setting comes first, then that of a service to which it is tied, then the top-level one. A cache
+    takes settings only from the services with which it shares data.
     Settings that contradict each other are kept, so that ``replication_faults`` reports them.
     The agent completes this for data that the file does not show; see ``gary.spec.replication_defaults``.
     """
@@ -35,16 +38,21 @@ def with_replication(
     top_replicate = _read_replicate(top, problems) if "replicate" in top else None
     top_partition = _read_partition(top, problems) if "partition" in top else None
     writers = {service.name for service in services if _declares_data(service) or replicates.get(service.name)}
-    shared = sharing(Spec("", tuple(replace(service, partition=Partition.HOLD) for service in services)))
+    services = [each if _may_colocate(own[each.name], problems) else without_optional_ties(each) for each in services]
+    held = Spec("", tuple(replace(service, partition=Partition.HOLD) for service in services))
+    tied, by_data = sharing(held), groups_of(required_ties(held))
+    caches = {name for name in own if partitions.get(name, top_partition) is Partition.HEAL}
 
     def resolved(service: Service) -> Service:
         name = service.name
         replicate, partition = replicates.get(name), Partition.HOLD if sources(service) else Partition.HEAL
         if name in writers and (replicate or name not in replicates):
-            group = sorted(shared.get(name, {name}) & writers)
+            group = sorted((by_data if name in caches else tied).get(name, {name}) & writers)
             replicate = replicate or _first(replicates, group) or top_replicate
             if replicate:
-                partition = _first(partitions, group) or top_partition or Partition.HOLD
+                near = sorted(by_data.get(name, {name}) & writers)
+                lasting = [other for other in group if other not in caches or replicates.get(other)]
+                partition = _first(partitions, near + lasting) or top_partition or Partition.HOLD
             else:
                 partition = top_partition or partition
         if (
@@ -54,7 +62,32 @@ def with_replication(
         ):
             mode = partitions.get(name) or top_partition or Partition.HOLD
             service = with_defaults(service, replicates.get(name, top_replicate), mode)
+        elif replicate is None and _is_container(service) and name not in caches:
+            # Its image may declare a volume, which must then be replicated with the services that it is tied to.
+            others = sorted(tied.get(name, frozenset()).difference(by_data.get(name, ())))
+            if first := next((other for other in others if replicates.get(other)), ""):
+                mode = partitions.get(first) or top_partition or Partition.HOLD
+                service = with_defaults(service, replicates[first], mode)
         return replace(service, replicate=replicate, partition=partitions.get(name, partition))
+
+    return _with_disposable_jobs(tuple(map(resolved, services)), partitions)
+
+
+def _may_colocate(gary: Mapping[str, Entry], problems: Problems) -> bool:
+    return "colocate" not in gary or problems.read(parsed(values.flag), gary["colocate"].value, True)
+
+
+def _with_disposable_jobs(services: Sequence[Service], explicit: Container[str]) -> tuple[Service, ...]:
+    """Give ``partition: heal`` to each job that writes only to the volumes of services which may start without them."""
+    awaited = {d.service for each in services for d in each.depends_on if d.condition is Condition.COMPLETED}
+    jobs = {each.name for each in services if (each.is_job or each.name in awaited) and each.name not in explicit}
+    others = [service for service in services if service.name not in jobs]
+    disposable = {source for service in filter(is_cache, others) for source in sources(service)}
+    disposable.difference_update(*map(sources, filter(has_home, others)))
+
+    def resolved(service: Service) -> Service:
+        fills = service.name in jobs and service.replicate is None and set() < set(sources(service)) <= disposable
+        return replace(service, partition=Partition.HEAL) if fills else service
 
     return tuple(map(resolved, services))
 

@@ -24,7 +24,7 @@ from gary.spec.codec import (
     to_json,
 )
 from gary.spec.files import File, FileKind, Payload
-from gary.spec.host_data import has_home, is_choosy, sharing, sources
+from gary.spec.host_data import has_home, is_choosy, sources
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
 from gary.spec.model import (
     Alias,
@@ -61,6 +61,7 @@ from gary.spec.replication import Replicate
 from gary.spec.restarts import restarted, with_restarts_of
 from gary.spec.schedules import TimeZone
 from gary.spec.templates import has_template, on_host
+from gary.spec.ties import sharing
 
 __all__ = [
     "DEFAULT_NETWORK",

@@ -1,4 +1,4 @@
-"""Decide which mounts of a service hold host-local data, and which services must therefore run on the same host."""
+"""Decide which mounts of a service hold host-local data, and which services share that data."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from gary.spec.floating_addresses import placed_together
+from gary.spec.files import shown_path
 from gary.spec.model import Mode, Mount, MountType, Partition, Service, Spec
 
 # What each host has for itself: its devices, state, logs and sockets, and its own programs and settings.
@@ -117,9 +117,10 @@ def is_choosy(service: Service) -> bool:
     """Whether the service mounts something that must already exist on its host.
 
     This is an external volume, a volume with a driver or driver options, or a bind mount of user data that is not
-    uploaded.
+    uploaded. A device counts too, and so does a port on one of the host's addresses.
     """
-    return any(
+    addresses = {port.host_ip for port in service.ports if not port.host_ip.startswith("127.")}
+    return bool(service.devices or addresses - {"", "0.0.0.0", "::", "::1"}) or any(
         mount.is_external or mount.driver or mount.options or (mount.type is MountType.BIND and _is_data(mount))
         for mount in service.mounts
         if not has_initial_contents(service, mount)
@@ -171,12 +172,15 @@ def group_name(service: Service) -> str:
     return service.group or service.name
 
 
-def sharing(spec: Spec) -> dict[str, frozenset[str]]:
-    """Map each service to the group of services, including itself, that must run on the same host.
+def shown_source(mount: Mount) -> str:
+    """Return the words for the mount's volume or path, as the user has written it."""
+    if mount.beside:
+        return shown_path(mount.beside)
+    return mount.source if mount.type is MountType.BIND else f"the volume {source_of(mount)}"
 
-    Services are grouped if one uses data that another writes, or if they share a network namespace, a floating
-    address or a ``group_name``. The result has only services that share something, possibly just among their replicas.
-    """
+
+def users_of_data(spec: Spec) -> Iterator[tuple[str, set[str]]]:
+    """Yield the ``shown_source`` of each piece of data that several services or replicas use, and those services."""
     writers: dict[str, set[str]] = {}
     users: dict[str, set[str]] = {}
     for service in spec.services:
@@ -191,24 +195,14 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     relative = {mount.source for service in spec.services for mount in service.mounts if mount.beside} & users.keys()
     for outer in sorted(relative & writers.keys()):
         users[outer].update(*(users[inner] for inner in relative if is_within(inner, outer)))
-    groups = [users[source] for source in sorted(writers) if len(users[source]) > 1 or users[source] & among_replicas]
-    replicated = {service.name for service in spec.services if service.mode is Mode.REPLICATED}
-    groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]
-    groups += [group for group in _users_of_selected(spec) if len(group) > 1]
-    groups += [{service.name for service in group} for group in placed_together(spec.services)]
-    named: dict[str, set[str]] = {}
-    for service in spec.services:
-        if service.replicate is not None and service.name in replicated:
-            named.setdefault(group_name(service), set()).add(service.name)
-    groups += [group for group in named.values() if len(group) > 1]
-    found: dict[str, frozenset[str]] = {}
-    for group in groups:
-        together = group.union(*(found.get(name, frozenset()) for name in group))
-        found |= dict.fromkeys(together, frozenset(together))
-    return found
+    mounts = {source_of(mount): mount for service in spec.services for mount in service.mounts} if writers else {}
+    for source in sorted(writers):
+        if len(users[source]) > 1 or users[source] & among_replicas:
+            yield shown_source(mounts[source]), users[source]
+    yield from ((shown_source(mount), names) for mount, names in _users_of_selected(spec) if len(names) > 1)
 
 
-def _users_of_selected(spec: Spec) -> Iterator[set[str]]:
+def _users_of_selected(spec: Spec) -> Iterator[tuple[Mount, set[str]]]:
     """Yield the services that mount all or a part of each mount in ``include_data`` and ``exclude_data``.
 
     Other absolute paths are shared only if they are equal, as in Gary 0.14.
@@ -223,4 +217,4 @@ def _users_of_selected(spec: Spec) -> Iterator[set[str]]:
         selected = (*service.include_data, *service.exclude_data)
         for mount in _local_data(service, read_only=False) if selected else ():
             if mount.target in selected:
-                yield {other.name for other in services if uses(other, host_path_of(mount) or source_of(mount))}
+                yield mount, {other.name for other in services if uses(other, host_path_of(mount) or source_of(mount))}

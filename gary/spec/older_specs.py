@@ -1,47 +1,82 @@
-"""Read the host directories of a spec from before Gary 0.18. No IO.
+"""Read a spec from before Gary 0.18, so that no running container moves or restarts until its next deploy. No IO.
 
 Those versions took every path under ``/etc``, ``/usr`` and ``/lib`` for the host's own. A writable one now ties its
-service to the host. But running containers must not move or restart, so the path becomes the service's data only if
-that changes no placement and no replicated group. Otherwise it is listed in ``same_everywhere`` until the next deploy.
+service to the host. The path becomes the service's data only if that changes no placement and no replicated group.
+Otherwise it is listed in ``same_everywhere``.
+
+They also had no optional ties. So a service that those would bring to other services gets ``colocate: false``.
 
 A label tells the two meanings apart. It exists only in the encoded form, and older versions ignore it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import replace
 from typing import Final
 
 from gary.spec.caches import LABEL as CACHE_LABEL
-from gary.spec.host_data import is_among_system_files, is_within
+from gary.spec.host_data import has_home, is_among_system_files, is_within
 from gary.spec.model import Mode, Mount, Partition, Service, Spec
 from gary.spec.replication_faults import replicated_groups
+from gary.spec.ties import groups_of, optional_ties, required_ties, without_optional_ties
 
-LABEL: Final = ("gary.host-directories", "data")
+LABEL: Final = ("gary.release", "0.18")
 
 
 def marked(spec: Spec) -> Spec:
     """Return the form of ``spec`` to encode."""
-    return replace(spec, services=tuple(_marked(each) if _mounts(each) else each for each in spec.services))
+    tied = _newly_tied(spec)
+    return replace(spec, services=tuple(_marked(s) if s.name in tied or _mounts(s) else s for s in spec.services))
 
 
 def as_stored(spec: Spec) -> Spec:
-    """Like ``unmarked``. An older agent keeps a client's label, but replicates only the included paths."""
+    """Like ``unmarked``. An older agent keeps a client's label, but plans the replication without it.
+
+    It replicates only the included paths. And it does not make one group of tied services, as all members must.
+    """
 
     def is_left_out(service: Service) -> bool:
         return service.replicate is not None and not all(mount.read_only for mount in _mounts(service))
 
-    return unmarked(replace(spec, services=tuple(_unmarked(s) if is_left_out(s) else s for s in spec.services)))
+    spec = unmarked(replace(spec, services=tuple(_unmarked(s) if is_left_out(s) else s for s in spec.services)))
+    if any(service.replicate for service in spec.services) and _writers(spec) != _writers(_untied(spec)):
+        return _untied(spec, _newly_tied(spec))
+    return spec
 
 
 def unmarked(spec: Spec) -> Spec:
     """Return what the decoded ``spec`` means. This undoes ``marked``."""
+    current = {service.name for service in spec.services if LABEL in service.service_labels}
+    spec = _with_host_directories(spec)
+    return _untied(spec, older) if (older := _newly_tied(spec) - current) else spec
+
+
+def _newly_tied(spec: Spec) -> set[str]:
+    """Return the services of the optional ties that put more on one host than the others do."""
+    optional = list(optional_ties(spec))
+    groups = groups_of(required_ties(spec)) if optional else {}
+    new = (tie for tie in optional if not groups.get(tie.services[0], frozenset()).issuperset(tie.services))
+    return {name for tie in new for name in tie.services}
+
+
+def _untied(spec: Spec, names: Container[str] | None = None) -> Spec:
+    """Return ``spec`` without the optional ties of ``names``, or of all services."""
+    services = (without_optional_ties(each) if names is None or each.name in names else each for each in spec.services)
+    return replace(spec, services=tuple(services))
+
+
+def _writers(spec: Spec) -> list[list[str]]:
+    return sorted([each.name for each in group if has_home(each)] for group in replicated_groups(spec))
+
+
+def _with_host_directories(spec: Spec) -> Spec:
     if not any(_mounts(each) or LABEL in each.service_labels for each in spec.services):
         return spec
     as_before = tuple(
         each if LABEL in each.service_labels else _with_own(each, _mounts(each)) for each in spec.services
     )
-    replicated = {each.name for group in replicated_groups(replace(spec, services=as_before)) for each in group}
+    replicated = {s.name for group in replicated_groups(_untied(replace(spec, services=as_before))) for s in group}
 
     def migrated(service: Service) -> Service:
         if LABEL in service.service_labels:

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 
 from gary.spec.files import shown_path
-from gary.spec.host_data import has_home, is_network_volume, sharing, source_of, written_data
+from gary.spec.host_data import has_home, is_network_volume, source_of, written_data
 from gary.spec.model import Fault, Spec
+from gary.spec.ties import sharing
 
 
 def divided_data_faults(spec: Spec, old: Spec | None = None, with_data: Container[str] = ()) -> Iterator[Fault]:

@@ -12,12 +12,13 @@ from gary.spec.host_data import (
     host_path_of,
     is_anonymous,
     is_within,
-    sharing,
     source_of,
     sources,
     written_data,
 )
 from gary.spec.model import Fault, Mode, Mount, Partition, RuntimeName, Service, Spec
+from gary.spec.tie_faults import how_to_untie
+from gary.spec.ties import reasons_between, sharing, ties
 
 _LEAVE_GROUP: Final = "give it an x-gary.group of its own, which restarts the group once"
 
@@ -46,10 +47,16 @@ def replication_faults(spec: Spec) -> Iterator[Fault]:
     for service in spec.services:
         yield from _service_faults(service, spec)
         yield from _selection_faults(service, spec)
-    faults = (_difference_faults(unit, "share data, a network namespace or an address", "") for unit in units_of(spec))
+    faults = (_unit_faults(spec, unit) for unit in units_of(spec))
     named = (_difference_faults(each, "are one group", f", or {_LEAVE_GROUP}") for each in replicated_groups(spec))
     yield from list(chain(*faults)) or chain(*named)
     yield from replica_count_faults(spec)
+
+
+def _unit_faults(spec: Spec, unit: Sequence[Service]) -> Iterator[Fault]:
+    found, names = ties(with_groups(spec, {service.name: "" for service in unit})), [each.name for each in unit]
+    for fault in _difference_faults(unit, f"need one host: {'; '.join(reasons_between(found, names))}", ""):
+        yield replace(fault, hint=fault.hint + how_to_untie(found, names, fault.keys[1]))
 
 
 def replica_count_faults(spec: Spec) -> Iterator[Fault]:

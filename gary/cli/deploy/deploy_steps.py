@@ -63,7 +63,7 @@ def print_changes(
     answer: DeployReply, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
 ) -> None:
     """``warned``: the lines of ``warn_before_change``, which are not repeated."""
-    from gary.cli.deploy.plan_output import change_lines, failover_warnings, warning_lines
+    from gary.cli.deploy.plan_output import change_lines, failover_warnings, tie_lines, warning_lines
 
     if as_json:
         lowered = failover_warnings(answer)
@@ -75,6 +75,8 @@ def print_changes(
     print_stdout(f"{answer['name']}: {outcome if lines else 'nothing to change'}")
     for line in lines:
         print_stdout(f"  {line}")
+    for line in tie_lines(answer) if dry_run else ():
+        print_stdout(line)
     for note in answer["notes"]:
         print_stderr(f"note: {note}")
     if not lines and not any(row["outcome"] == "waits" for row in answer.get("host_loss", ())):

@@ -20,6 +20,14 @@ def change_lines(changes: Sequence[ChangeRow]) -> list[str]:
     return lines
 
 
+def tie_lines(answer: DeployReply) -> list[str]:
+    """Return which services run on one host, and why."""
+    lines = []
+    for group in answer.get("together", ()):
+        lines += [f"on one host: {', '.join(group['services'])}", *(f"  {reason}" for reason in group["reasons"])]
+    return lines
+
+
 def failover_warnings(answer: DeployReply) -> list[str]:
     lowered = ", ".join(answer.get("stops_failing_over", ()))
     return [f"with this change, {lowered} will no longer fail over if a node is lost"] if lowered else []

@@ -16,7 +16,7 @@ from gary.core.drills.own_mounts import OwnMounts
 from gary.core.host.host_policy import host_use
 from gary.model.identity import Slot, index_of, service_of
 from gary.spec.drills import Drill, digest
-from gary.spec.host_data import has_home, host_sources, is_anonymous, sharing, source_of, sources, written_data
+from gary.spec.host_data import has_home, host_sources, is_anonymous, source_of, sources, written_data
 from gary.spec.limits import HOST_NAME
 from gary.spec.model import (
     Alias,
@@ -31,6 +31,7 @@ from gary.spec.model import (
     Spec,
 )
 from gary.spec.templates import TEMPLATE
+from gary.spec.ties import sharing
 
 KEPT: Final = (
     *("name", "image", "pin", "edition", "pull_policy", "platform", "command", "entrypoint", "environment", "user"),

@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import permutations
 from typing import TYPE_CHECKING
 
+from gary.core.commands.deploy.tie_check import check_ties
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
@@ -31,12 +32,13 @@ if TYPE_CHECKING:
 
 
 def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: DeployReply) -> set[str]:
-    """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt.
+    """Raise ``CommandError`` if ``spec`` needs two hosts in one place, or a group that cannot be rebuilt.
 
     Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.
     """
     retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
     after = replace(with_retained(state, retained, here.node), specs={Generation("", 0, here.node): spec}, groups=())
+    check_ties(here, state, after)
     if not (has_any_data(after) or any(service.group for service in spec.services)):
         return set()
     for slot in after.current_replicas:

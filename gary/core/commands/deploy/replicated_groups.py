@@ -1,6 +1,6 @@
 """Decide at deploy time which replicated services form one group, and record that in ``Service.group``. No IO.
 
-A *unit* is the services that must be a group anyway, because they share data, a network namespace or an address. A
+A *unit* is the services that must be a group anyway, because they are tied (see ``gary.spec.ties``). A
 unit that begins to be replicated joins the first group that is like it, unless that would restart the group or separate
 a service from its data. It stays there until ``x-gary.group`` names another group, or an edit gives it other settings
 or several replicas.
@@ -28,6 +28,8 @@ from gary.spec import Service, Spec
 from gary.spec.host_data import EMPTY, group_name, host_path_of, source_of, written_data
 from gary.spec.replication_faults import replicated_groups as groups_of
 from gary.spec.replication_faults import replication_faults, unfenced, units_of, with_groups
+from gary.spec.ties import groups_of as tied_groups
+from gary.spec.ties import required_ties
 
 Services = Sequence[Service]
 
@@ -64,7 +66,19 @@ def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, 
         joined = (planner.joined(spec, unit, group, named) for group in placed)
         spec = next(filter(None, joined), spec)
         unplaced.difference_update(_names(unit))
+    spec = _with_ties_named(spec, settled)
     return spec, list(planner.notes(spec, named))
+
+
+def _with_ties_named(spec: Spec, settled: Collection[str]) -> Spec:
+    """Give one name to each group that only optional ties hold together, so that every version derives the same ID."""
+    required = tied_groups(required_ties(spec))
+    for writers in map(_writers, groups_of(spec)):
+        if not required.get(writers[0].name, {writers[0].name}) >= set(_names(writers)):
+            first = min(writers, key=lambda service: service.name not in settled)
+            others = (service for service in writers if group_name(service) != group_name(first))
+            spec = with_groups(spec, {service.name: group_name(first) for service in others})
+    return spec
 
 
 def _with_earlier_groups(spec: Spec, recorded: Mapping[str, str]) -> Spec:

@@ -15,6 +15,7 @@ from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
 from gary.core.deployments.volumes.data_mounts import uncopied_data
+from gary.core.deployments.volumes.data_places import where
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model import frozen_text
 from gary.model.identity import NodeId, Slot, service_of
@@ -174,6 +175,7 @@ def missing(
             detail = assignment.holder.reason or "the replica is failing"
             if (
                 assignment.places
+                and _has_run_with_data(state, assignment.holder)
                 and slot not in replicated
                 and service_of(slot) not in job_json.names(state)  # Another host would not help a failed migration.
                 and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
@@ -207,3 +209,9 @@ def refusals(slot: Slot, reports: Mapping[NodeId, ReportReply]) -> dict[str, int
     """
     counts = (dict(member.get("declined", {}).get(slot, {})) for member in reports.values())
     return max(counts, key=lambda declined: sum(declined.values()), default={})
+
+
+def _has_run_with_data(state: State, promise: Promise) -> bool:
+    """A slot gets its home before its first start, and a tie can bind one that has no data."""
+    has_run = promise.once_healthy or promise.reason_code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY)
+    return has_run and bool(where(state, promise.slot))

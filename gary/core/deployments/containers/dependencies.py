@@ -14,6 +14,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
+from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode, waiting_for
 from gary.runtime.base import ContainerState
@@ -79,6 +80,25 @@ def awaited_stop(state: State, hook: Slot, containers: Callable[[], Containers])
         is_old = any(each.state is ContainerState.RUNNING and each.labels.fingerprint != wanted for each in present)
         if is_old and service_of(slot) == owner.name:
             return waiting_for(f"{slot} to stop")
+    return ""
+
+
+def awaited_filler(state: State, own: Promise, containers: Callable[[], Containers]) -> str:
+    """Return which job must fill a volume on this node before the slot first starts here; empty if there is none."""
+    name = service_of(own.slot)
+    jobs = [job for job, waiting in state.data.fillers.items() if name in waiting]
+    if not jobs or any(each.state is not ContainerState.CREATED for each in containers().get(own.slot, ())):
+        return ""
+    for slot in (other for other in slots_on_same_host(state, own.slot) if service_of(other) in jobs):
+        job = state.promise(own.node, slot)
+        if job is None or job.state is PromiseState.WITHDRAWN:
+            return waiting_reason(slot, Condition.COMPLETED)
+        status = state.exits.status_of(job)
+        if status is not None and status.reason:  # The rollback of a service does not include a job that has failed.
+            if name not in state.updates.rolled_back:
+                return waiting_for(f"{slot}, which is failing")
+        elif status is None and job.reason_code is not ReasonCode.NOT_COPIED:
+            return waiting_reason(slot, Condition.COMPLETED)
     return ""
 
 

@@ -50,8 +50,11 @@ def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) 
 
 
 def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot, draft: Draft) -> None:
-    """Record that a job which completed on ``source`` need not run on ``target``, which has received its data."""
-    if state.has_completed(slot, source):
+    """Record that a job which completed on ``source`` need not run on ``target``, which has received its data.
+
+    Disposable volumes do not arrive with it.
+    """
+    if state.has_completed(slot, source) and service_of(slot) not in state.data.fillers:
         _write(state, target, slot, wanted_fingerprint(state, slot), "", draft)
 
 

@@ -14,9 +14,10 @@ from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.deployments.volumes.run_volumes import node_with
 from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, drills, has_home, sources
+from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Spec, Update, drills, has_home, sources
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started
+from gary.spec.ties import optional_ties
 
 
 class NoPlace(Exception):
@@ -69,7 +70,7 @@ def place_of(
         if claim.node and not state.data.locations.is_written(claim.name) and not is_of_runs:
             nodes[claim.name] = claim.node
     owner = _running_slot(state, view, service.network_of, closest) if service.network_of else ""
-    for bound in (owner, slot):
+    for bound in (owner, slot, *_tied_slots(state, view, service, closest)):
         if promises := live_promises(state, view, bound) if bound and bound not in nodes else ():
             nodes[bound] = promises[0].node
     for source in of_runs:
@@ -111,6 +112,15 @@ def _running_slot(state: State, view: ClusterView, name: str, closest: tuple[Slo
     if found := _ranked(running, closest):
         return found[0]
     raise NoPlace(f"it uses the network of {name}, which is not running")
+
+
+def _tied_slots(state: State, view: ClusterView, service: Service, closest: tuple[Slot, ...]) -> list[Slot]:
+    """Return a running replica of each service that the container could reach only on the same host."""
+    others = (each for each in state.services.values() if each.name != service.name)
+    found = optional_ties(Spec(state.name, (replace(service, ports=()), *others)))
+    names = {name for tie in found if service.name in tie.services for name in tie.services} - {service.name}
+    running = (slot for slot in state.active_promises if service_of(slot) in names and live_promises(state, view, slot))
+    return sorted({service_of(slot): slot for slot in reversed(_ranked(running, closest))}.values())
 
 
 def _neighbours(state: State, node: NodeId, data: list[Slot]) -> list[Slot]:

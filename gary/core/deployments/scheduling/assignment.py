@@ -32,7 +32,6 @@ from gary.core.deployments.volumes.data_places import (
 from gary.core.deployments.volumes.home_nodes import (
     follows_owner,
     home_of,
-    is_stateful,
     network_owner,
     places,
     recorded_home_nodes,
@@ -45,6 +44,7 @@ from gary.spec import Mode, is_choosy
 from gary.spec.limits import RESILIENCE_DEFAULT
 
 RUNS_ELSEWHERE = "the replica runs on another node"
+TIED_ELSEWHERE = "the replica must run with others that are on another node"
 FAILED_NODES_MAX = 2
 """A slot that has failed permanently on this many nodes is not moved again, so a bad image is not tried everywhere."""
 
@@ -217,9 +217,9 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         return None
     if follows_owner(state, own.slot):
         return None
-    # The data that the slot reads is written on another node, so the slot must not start here.
+    # The slots that it is tied to are on another node, so the slot must not start here.
     writers = [node for node in sorted(places(state, view, own.slot)) if node in view.alive]
-    return Withdrawal(DATA_ELSEWHERE, writers[0]) if writers and own.node not in writers else None
+    return Withdrawal(TIED_ELSEWHERE, writers[0]) if writers and own.node not in writers else None
 
 
 def is_original(state: State, view: ClusterView, own: Promise, rival: Promise) -> bool:
@@ -284,7 +284,7 @@ def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) ->
     """Return a withdrawal if the container writes data here, and the slot now mounts data of another node.
 
     A writer stops before its successor starts, because another service may now need its volumes. An old version runs
-    while the other node is down. A container that writes nothing is handed over (see ``is_separated_from_its_data``).
+    while the other node is down. A container that writes nothing is handed over (see ``is_apart``).
     """
     node = _other_node_with_volumes(state, own)
     if not node or not writes_data(state, own):
@@ -337,20 +337,22 @@ def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) ->
     return not any(promise.slot in writers for promise in state.promises_of(own.node))
 
 
-def is_apart_from_its_address(state: State, view: ClusterView, own: Promise) -> bool:
-    """Whether a slot without data must move to the slots with which it shares a floating address.
+def is_apart(state: State, view: ClusterView, own: Promise) -> bool:
+    """Whether the slot must be handed over to another live node, because its data or the slots tied to it are there.
 
-    They run apart if they began to share it later, or if each side of a partition has won one of them. The first one
-    that writes data stays where it is, or else the first one.
+    Tied slots run apart if a deploy has added the tie, or if each side of a partition has won one of them.
     """
-    service = state.service(own.slot)
-    if service is None or not service.floating_addresses or is_stateful(state, own.slot, ()) or writes_data(state, own):
+    if is_separated_from_its_data(state, view, own):
+        return True
+    if service_of(own.slot) not in state.data.sharing or own.has_anonymous_data or follows_owner(state, own.slot):
         return False
-    together = sorted((own.slot, *slots_on_same_host(state, own.slot)))
-    staying = (promise for slot in together for promise in live_promises(state, view, slot) if not promise.yielding)
-    first = min(staying, key=lambda promise: not writes_data(state, promise), default=own)
-    beside = (promise.slot for promise in state.promises_of(first.node) if promise.slot != own.slot)
-    return first.slot != own.slot and first.node != own.node and service.name not in map(service_of, beside)
+    if home_of(state, own.slot) or recorded_home_nodes(state, own.slot):
+        return False
+    nodes = places(state, view, own.slot)
+    return own.node not in nodes and nodes != view.owners and any(node in view.alive for node in nodes)
+
+
+is_apart_from_its_address = is_apart
 
 
 def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:

@@ -11,19 +11,20 @@ started there again.
 
 An edit of the file can give a slot data that is on another node (``volume_locations``). The slot then goes there.
 
-A service that uses another service's data runs on the same node. So does a *sidecar*, which uses the network namespace
-of another container, its *owner*.
+Services that are tied (``gary.spec.ties``) run on the same node: that of their data, or else see ``tied_slots``. A
+*sidecar* uses the network namespace of another container, its *owner*.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.volumes.tied_slots import leading_node
 from gary.core.deployments.volumes.volume_locations import HomeRecord, slots_together
 from gary.model import formats
 from gary.model.identity import NodeId, Slot, index_of, service_of
@@ -35,7 +36,7 @@ GUESSED_TURN = 0
 
 
 def uses_data(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` writes data that is tied to its host, or uses data that another service has written."""
+    """Whether ``slot`` writes data that is bound to its host, uses such data, or is tied to a slot that may."""
     if state.data.has_data(slot) or service_of(slot) in state.data.sharing:
         return True
     return bool((state.homes or state.located) and state.data.locations.needed_by(slot))
@@ -121,7 +122,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
 
 
 def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
-    """Return the only nodes, up or down, on which ``slot`` may start because of its data. Empty means any node."""
+    """Return the only nodes, up or down, on which ``slot`` may start because of data or ties. Empty means any node."""
     nodes = _places_of_data(state, view, slot)
     if nodes or not state.stopped_on:
         return nodes
@@ -143,13 +144,24 @@ def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[No
     together = slots_on_same_host(state, slot)
     if located := next(filter(None, map(state.data.locations.nodes_of, (slot, *together))), None):
         return frozenset((min(located),))
-    # Once data exists, the slots that only read it do not count. Two of them would keep each other away from it.
-    has_home = any(home_of(state, companion) for companion in together)
-    deciding = filter(state.data.has_data, together) if has_home else together
-    nodes = {_node_with_data(state, view, companion) for companion in deciding} - {""}
+    if any(home_of(state, companion) for companion in together):
+        # Once data exists, the slots that only read it do not count. Two of them would keep each other away from it.
+        return frozenset(_node_with_data(state, view, each) for each in together if state.data.has_data(each)) - {""}
+    if nodes := _awaited_nodes(state, view, (slot, *together)):
+        return nodes
+    others = [other for other in together if not follows_owner(state, other)]
+    node = leading_node(state, view, slot, others) if others else ""
+    nodes = frozenset((node,) if node else ())
     if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
-    return frozenset(nodes)
+    return nodes
+
+
+def _awaited_nodes(state: State, view: ClusterView, slots: Sequence[Slot]) -> frozenset[NodeId]:
+    """Return the lost nodes for which one of the tied ``slots`` is reserved. The others wait with it."""
+    promised = ((slot, state.active_promises.get(slot, ())) for slot in slots if len(slots) > 1)
+    lost = (slot for slot, promises in promised if promises and not any(p.node in view.alive for p in promises))
+    return next(filter(None, (reserved_for(state, view, slot) for slot in lost)), frozenset())
 
 
 def _may_have_data(state: State, slot: Slot) -> bool:
@@ -178,7 +190,7 @@ def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
 
 
 def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
-    """Return the other slots that must run on the same node as ``slot``, because their services share data."""
+    """Return the other slots that must run on the same node as ``slot``, because their services are tied."""
     return slots_together(state.services, state.data.sharing.get(service_of(slot), ()), slot)
 
 

@@ -14,6 +14,7 @@ from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec
 from gary.spec.caches import has_only_anonymous_data
+from gary.spec.fillers import fillers
 
 
 @dataclass(frozen=True)
@@ -111,8 +112,17 @@ class SlotData:
 
     @cached_property
     def sharing(self) -> Mapping[str, frozenset[str]]:
-        """For each service that shares data with other services, the services that must run on the same node."""
+        """For each service that has a tie, the services that must run on the same node (see ``gary.spec.ties``)."""
         return {} if self.spec is None else specs.sharing(self.spec)
+
+    @cached_property
+    def fillers(self) -> Mapping[str, frozenset[str]]:
+        """The jobs that fill a disposable volume on each new host, with the services that wait for them there."""
+        return fillers(self.spec) if self.spec is not None and self.sharing else {}
+
+    def is_result_local(self, slot: Slot) -> bool:
+        """Whether a job that has completed must run again on another node, unless its data is copied there."""
+        return self.has_data(slot) or service_of(slot) in self.fillers
 
     @cached_property
     def group_entries(self) -> Mapping[str, GroupEntry]:

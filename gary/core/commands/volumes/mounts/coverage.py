@@ -20,9 +20,11 @@ from gary.core.deployments.volumes.data_mounts import is_replicated_path, uncopi
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
 from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
+from gary.spec.caches import as_cache, is_cache
 from gary.spec.host_data import host_path_of, is_among_system_files, is_system_path, is_within, source_of, written_data
 from gary.spec.replication_defaults import defaults_of, replicates_by_default, without_defaults
 from gary.spec.replication_faults import replication_faults, unfenced
+from gary.spec.ties import groups_of, required_ties, without_optional_ties
 
 _CHOOSE = "list it in the service's x-gary.include_data to replicate it, or in exclude_data to fail over without it"
 
@@ -78,9 +80,10 @@ class _Planner:
         services = [self._with_paths_near(service, written) for service in services]
         written = {path for service in services for path in _written_paths(service)}
         services = [self._without_drop_folders_in(service, written) for service in services]
-        shared = _sharing(services)
+        shared = _units(services)
         services = [_with_ties(each, [s for s in services if s.name not in shared[each.name]]) for each in services]
-        groups = sorted({tuple(sorted(names)) for names in _sharing(services).values()})
+        tied = sharing(_as_writers(services))
+        groups = sorted({tuple(sorted(tied.get(service.name, {service.name}))) for service in services})
         return [[service for service in services if service.name in names] for names in groups]
 
     def _with_own_paths(self, service: Service) -> Service:
@@ -123,26 +126,33 @@ class _Planner:
 
     def covered(self, group: Sequence[Service], coverage: Coverage) -> Sequence[Service]:
         """Return the services of ``group`` that change, and add the reasons to wait to ``coverage``."""
-        has_files = any(service.replicate or sources(service) for service in group)
-        writers = {s.name for s in group if sources(s) or (s.name in self._with_image_data and not has_files)}
-        if (settings := _settings(group)) is None or not (has_files or writers):
+        units = {name: [s for s in group if s.name in names] for name, names in _units(group).items()}
+        caches = {s.name for s in group if is_cache(s) and _settings(units[s.name]) is None}
+        with_files = {name for name, unit in units.items() if any(each.replicate or sources(each) for each in unit)}
+        writers = {s.name for s in group if sources(s) or s.name in self._with_image_data - with_files} - caches
+        settings = _settings([service for service in group if service.name not in caches])
+        if settings is None or not (with_files - caches or writers):
             return ()
         if obstacles := list(self._obstacles(group)):
             group = self._left_in_place(group, obstacles[0])
+            if any(self._separate_stores(group, self._chosen_paths())):  # A tie would make them one group.
+                group = list(map(without_optional_ties, group))
         else:
             group = [_adopting(service, *settings) if service.name in writers else service for service in group]
+        if any(service.replicate for service in group):
+            group = [_outside_the_store(service) if service.name in caches else service for service in group]
         if not (reasons := [*obstacles, *_reasons_to_hold(group)]):
             return group
         names = [service.name for service in group]
         effect = "fail over" if any(service.replicate for service in group) else "be replicated or fail over"
         coverage.warnings += [f"{listed(names)} will not {effect}: {reason}" for reason in dict.fromkeys(reasons)]
         coverage.waiting.update(names)
-        return [replace(service, partition=Partition.HOLD) for service in group]
+        return [each if each.name in caches else replace(each, partition=Partition.HOLD) for each in group]
 
     def _obstacles(self, group: Sequence[Service]) -> Iterator[str]:
         """Yield the reasons not to move the group's paths into replicated storage."""
         new = {path for service in group for path in self._new_paths(service)}
-        chosen = {host_path_of(m) for s in self.given.values() for m in s.mounts if m.target in s.include_data}
+        chosen = self._chosen_paths()
         for mount in (mount for service in group for mount in written_data(service)):
             if (path := host_path_of(mount)) in new - chosen and (why := self._owners.why_shared(mount)):
                 yield f"{path} {why}, and replication would rename it; {_CHOOSE}"
@@ -156,12 +166,16 @@ class _Planner:
                     yield f"{other.name} mounts {path}, and would not see the replicated data there; {fix}"
         yield from self._separate_stores(group, chosen)
 
+    def _chosen_paths(self) -> set[str]:
+        return {host_path_of(m) for s in self.given.values() for m in s.mounts if m.target in s.include_data}
+
     def _separate_stores(self, group: Sequence[Service], chosen: set[str]) -> Iterator[str]:
         """Yield the nested paths that Gary 0.14 has replicated separately. Only their user can merge the files."""
         state, wanted = self._state, {path for service in group for path in _written_paths(service)}
         stored = [(s.name, path) for s in state.services.values() if s.replicate for path in _written_paths(s)]
+        units = groups_of(required_ties(state.spec)) if state.spec else {}
         for (one, outer), (other, inner) in permutations((each for each in stored if each[1] in wanted), 2):
-            if is_within(inner, outer) and outer not in chosen and other not in state.data.sharing.get(one, {one}):
+            if is_within(inner, outer) and outer not in chosen and other not in units.get(one, {one}):
                 yield (
                     f"{one} and {other} have separate copies of {inner}; make them equal with 'gary cp', and then list "
                     f"{outer} in x-gary.include_data of {one}"
@@ -244,8 +258,13 @@ def _including(service: Service, mounts: Iterable[Mount]) -> Service:
     return replace(service, include_data=tuple(sorted({*service.include_data, *(mount.target for mount in mounts)})))
 
 
-def _sharing(services: Sequence[Service]) -> dict[str, frozenset[str]]:
-    shared = sharing(Spec("", tuple(replace(service, partition=Partition.HOLD, group="") for service in services)))
+def _as_writers(services: Sequence[Service]) -> Spec:
+    return Spec("", tuple(replace(service, partition=Partition.HOLD, group="") for service in services))
+
+
+def _units(services: Sequence[Service]) -> dict[str, frozenset[str]]:
+    """Map each service to those with which it shares data, a network namespace or an address."""
+    shared = groups_of(required_ties(_as_writers(services)))
     return {service.name: shared.get(service.name, frozenset({service.name})) for service in services}
 
 
@@ -270,6 +289,12 @@ def _adopting(service: Service, replicate: Replicate, partition: Partition) -> S
     if service.replicate or (defaults_of(service) and not replicates_by_default(service)):
         return service
     return replace(service, replicate=replicate, partition=partition)
+
+
+def _outside_the_store(cache: Service) -> Service:
+    """A cache that is only tied to replicated services fails over with them, and starts empty."""
+    targets = {mount.target for mount in written_data(cache)}.difference(cache.include_data)
+    return as_cache(replace(cache, exclude_data=tuple(sorted(targets.union(cache.exclude_data)))))
 
 
 def _reasons_to_hold(group: Sequence[Service]) -> Iterator[str]:
