@@ -5,7 +5,7 @@ The requests that are handled here need two of them, or may need none.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,11 +29,13 @@ from gary.spec import Mount
 from gary.volumes.base import FoundData
 
 if TYPE_CHECKING:
+    from gary.core.io.upload_requests import InspectedUpload, InspectUpload
     from gary.daemon.backups.backup_jobs import BackupJobs
     from gary.daemon.host.feature_trials import FeatureTrials
     from gary.daemon.replication.live_host import LiveHost
     from gary.daemon.replication.snapshot_host import SnapshotHost
     from gary.daemon.volumes.data_host import DataHost
+    from gary.volumes.replication.snapshots import Store
 
 
 class HostData:
@@ -65,6 +67,9 @@ class HostData:
     async def prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...] | IoFailure:
         return await self._files.prepare(request, self._upload_paths)
 
+    async def inspect_upload(self, request: InspectUpload) -> InspectedUpload | IoFailure:
+        return await self._files.inspect_upload(request, self._live_path)
+
     async def find(self, request: FindData) -> tuple[FoundData, ...] | IoFailure:
         if request.snapshot is not None:
             return await self.live.find(request, request.snapshot)
@@ -87,6 +92,10 @@ class HostData:
     async def _upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """See ``gary.daemon.uploads.mounts.LivePaths``."""
         return await self.live.upload_paths(request)
+
+    async def _live_path(self, stores: Collection[Store], path: str) -> Path | None:
+        """See ``gary.daemon.uploads.mounts.LivePath``."""
+        return await self.live.place_of(stores, path)
 
     async def close(self) -> None:
         if self._backups is not None:

@@ -103,17 +103,20 @@ def write(source: IO[bytes], path: Path | str, permissions: Permissions, *, is_w
             os.fsync(file.fileno())
 
 
-def set_permissions(path: Path | str, permissions: Permissions, *, is_written: bool) -> bool:
-    """Set the owner and mode of ``path``, and return whether either changed.
+def set_permissions(path: Path | str | int, permissions: Permissions, *, is_written: bool) -> bool:
+    """Set the owner and mode of a path or descriptor, and return whether either changed.
 
     If the agent may not change the owner, it continues only if the mode gives container users the same access anyway.
     Otherwise it raises ``MountError``. ``is_written`` means that a container also needs write access.
     """
-    mode, current, owner_changed = permissions.mode, os.lstat(path), False
+    mode, current, owner_changed = permissions.mode, os.fstat(path) if isinstance(path, int) else os.lstat(path), False
     is_link = stat.S_ISLNK(current.st_mode)
     try:
         if (current.st_uid, current.st_gid) != (permissions.uid, permissions.gid):
-            os.lchown(path, permissions.uid, permissions.gid)
+            if isinstance(path, int):
+                os.fchown(path, permissions.uid, permissions.gid)
+            else:
+                os.lchown(path, permissions.uid, permissions.gid)
             owner_changed = True
     except OSError as error:
         denied_to_others = ~mode & (0o7 if is_written else 0o5)
@@ -141,23 +144,19 @@ def unpack(
     """
     directories: dict[str, Permissions] = {}
     count = 0
-    with _open_archive(source) as archive, closing_descriptor(os.open(path.parent, os.O_DIRECTORY)) as parent:
-        for count, entry in enumerate(_entries(archive), 1):
+    with open_archive(source) as archive, closing_descriptor(os.open(path.parent, os.O_DIRECTORY)) as parent:
+        for count, entry in enumerate(entries(archive), 1):
             progress(entry.offset)
             target = _target(path, entry)
             if entry.isdir():
                 os.mkdir(target, 0o700)  # noqa: PTH102 - see set_permissions
-                directories[target] = _permissions_of(entry)  # Applied last, because the mode may forbid writing.
+                directories[target] = permissions_of(entry)  # Applied last, because the mode may forbid writing.
             elif entry.issym():
                 Path(target).symlink_to(entry.linkname)
-                set_permissions(target, _permissions_of(entry), is_written=is_written)
+                set_permissions(target, permissions_of(entry), is_written=is_written)
             else:
-                # Bypass the buffer, which reads more than ``_BoundedReader`` allows (128 KiB since Python 3.14).
-                buffered = cast("io.BufferedReader", archive.extractfile(entry))
-                content = cast("IO[bytes]", buffered.raw)
-                write(
-                    content, target, _permissions_of(entry), is_written=is_written, flushes=count <= FLUSHED_SINGLY_MAX
-                )
+                content, flushes = content_of(archive, entry), count <= FLUSHED_SINGLY_MAX
+                write(content, target, permissions_of(entry), is_written=is_written, flushes=flushes)
         if not count:
             raise tarfile.ReadError("the archive is empty")
         for target, permissions in reversed(directories.items()):
@@ -169,6 +168,11 @@ def unpack(
             syncfs(parent)
 
 
+def content_of(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> IO[bytes]:
+    # Bypass the buffer, which reads more than ``_BoundedReader`` allows (128 KiB since Python 3.14).
+    return cast("IO[bytes]", cast("io.BufferedReader", archive.extractfile(entry)).raw)
+
+
 def restore_permissions(source: Archive, path: Path) -> bool:
     """Reset the files under ``path`` to the owners and modes in the archive. Return whether any of them differed.
 
@@ -176,11 +180,11 @@ def restore_permissions(source: Archive, path: Path) -> bool:
     ``source``.
     """
     has_changed, skipped = False, set[str]()
-    with _open_archive(source) as archive:
-        for entry in _entries(archive):
+    with open_archive(source) as archive:
+        for entry in entries(archive):
             target = _target(path, entry)
             if target.rpartition("/")[0] not in skipped and _has_same_type(target, entry):
-                has_changed |= set_permissions(target, _permissions_of(entry), is_written=False)
+                has_changed |= set_permissions(target, permissions_of(entry), is_written=False)
             elif entry.isdir():
                 skipped.add(target)
     return has_changed
@@ -198,14 +202,14 @@ def _target(root: Path, entry: tarfile.TarInfo) -> str:
     return str(root) if entry.name == _ROOT else f"{root}/{entry.name}"
 
 
-def _permissions_of(entry: tarfile.TarInfo) -> Permissions:
+def permissions_of(entry: tarfile.TarInfo) -> Permissions:
     # Only root may move a directory that is not writable.
     is_moved = entry.name == _ROOT and entry.isdir() and os.geteuid() != 0
     return Permissions(entry.uid, entry.gid, stat.S_IMODE(entry.mode) | (stat.S_IWUSR if is_moved else 0))
 
 
 @contextmanager
-def _open_archive(source: Archive) -> Iterator[tarfile.TarFile]:
+def open_archive(source: Archive) -> Iterator[tarfile.TarFile]:
     try:
         with _BoundedReader(source) as pieces, tarfile.open(fileobj=pieces, mode="r:") as archive:
             yield archive
@@ -213,7 +217,7 @@ def _open_archive(source: Archive) -> Iterator[tarfile.TarFile]:
         raise MountError(f"the uploaded archive is invalid: {error}; deploy again") from error
 
 
-def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+def entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
     """Yield the archive's files, directories and symbolic links, checking that each follows its parent directory."""
     directories: set[str] = set()
     remembered_bytes = 0

@@ -42,18 +42,22 @@ def find_path(salt: str, trail: tuple[str, ...], policy: Policy) -> str | None:
         entry = _entry(path, salt, step)
         if entry is None:
             leads_to_allowed = any(is_within(allowed, path) for allowed in policy.bind_dirs)
-            return None if leads_to_allowed or not _is_declined(policy, path) else ""
+            return None if leads_to_allowed or not is_declined(policy, path) else ""
         if not entry:
             return ""
         path = entry
-    return "" if _is_declined(policy, path) else path
+    return "" if is_declined(policy, path) else path
 
 
 def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
     if not (path := find_path(request.salt, sought.trail, request.policy)):
         return HIDDEN if path is None else ""
+
+    def is_inner(name: str) -> bool:
+        return bool(request.inner) and salted_hash(request.salt, f"{path}/{name}") in request.inner
+
     # An empty hash here means a dangling symbolic link, perhaps to a disk that is not mounted.
-    return content_hash_of(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
+    return content_hash_of(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline, is_inner) or HIDDEN
 
 
 def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
@@ -63,14 +67,14 @@ def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
             exists = False
             break
         path = entry
-    if _is_declined(request.policy, path):
+    if is_declined(request.policy, path):
         return ""
     # Looking inside also triggers an automount.
     is_project = exists and any(os.path.lexists(Path(path, name)) for name in _COMPOSE_FILES)
     return NETWORK if is_on_network(path) else PROJECT if is_project else ""
 
 
-def _is_declined(policy: Policy, path: str) -> bool:
+def is_declined(policy: Policy, path: str) -> bool:
     if is_application_path(path) or is_time_zone_path(path):
         return False
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))

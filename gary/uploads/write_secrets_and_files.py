@@ -20,8 +20,9 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from gary.core.images.io_requests import UploadedPath
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from gary.spec.host_data import EMPTY, FILE, TREE, has_home, has_initial_contents
+from gary.spec.host_data import EMPTY, TREE, has_home, has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.system.filesystem import exists, flush
 from gary.transfer.errors import TransferFailed
@@ -36,7 +37,6 @@ from gary.uploads.archives import (
     unpack,
     write,
 )
-from gary.uploads.content_hashes import content_hash_of
 from gary.uploads.directories import MountDirs
 from gary.uploads.errors import MountError
 
@@ -70,6 +70,7 @@ class HostFiles:
         seedable: Collection[str],
         creatable: Collection[tuple[str, str]] = (),
         replicated: Mapping[str, Path] | None = None,
+        edited: Collection[UploadedPath] = (),
     ) -> tuple[Mount, ...]:
         """Create the files that a container of ``service`` mounts, and return the mounts to pass to the engine.
 
@@ -93,6 +94,8 @@ class HostFiles:
                     live = replicated.get(mount.source) if replicated else None
                     with self._path_locks[hash(mount.source) % _PATH_LOCK_COUNT]:
                         self._prepare_writable(deployment, service, mount, live, may_seed=mount.source in seedable)
+                        for uploaded in (each for each in edited if each.source == mount.source):
+                            self._apply_edits(deployment, mount, uploaded, live)
         for source, base in creatable:  # Do this last: a mount that was initialized above may be the parent.
             with _mount_errors(source, "create"), self._path_locks[hash(source) % _PATH_LOCK_COUNT]:
                 self._create(Path(source), base, service.user)
@@ -149,7 +152,7 @@ class HostFiles:
         if _has_content(path, file.payload):
             set_permissions(path, permissions, is_written=False)
         else:
-            with self._open_payload(deployment, file.payload) as source, atomic_create(path, replaces=True) as staged:
+            with self.open_payload(deployment, file.payload) as source, atomic_create(path, replaces=True) as staged:
                 write(source, staged, permissions, is_written=False, flushes=True)
         return path
 
@@ -175,14 +178,14 @@ class HostFiles:
         """
         changed_at = path.lstat().st_ctime_ns
         if self._verified.get(path) != changed_at and not restore_permissions(
-            self._open_payload(deployment, payload), path
+            self.open_payload(deployment, payload), path
         ):
             self._verified[path] = changed_at
 
     def _prepare_writable(
         self, deployment: str, service: Service, mount: Mount, live: Path | None, *, may_seed: bool
     ) -> None:
-        """Prepare the source of a writable bind mount: create its initial contents, or update an unmodified file.
+        """Create the initial contents of a writable bind mount, unless its source has contents.
 
         ``live`` is its place in replicated data. That may come from a snapshot that is older than the mount.
         """
@@ -199,29 +202,15 @@ class HostFiles:
             return
         elif may_seed and has_home(service) and mount.imprint.startswith(TREE) and _is_empty_directory(path):
             self._initialize(deployment, mount, service.user, live)
-        elif mount.replaces and mount.imprint.startswith(FILE):
-            outdated = set(mount.replaces) - {mount.imprint}
-            self._update_file(deployment, mount.payload, path, outdated, is_replicated=live is not None)
 
-    def _update_file(
-        self, deployment: str, payload: Payload, path: Path, outdated: Collection[str], *, is_replicated: bool
-    ) -> None:
-        """Replace a mounted file with its new upload if it is unchanged since an earlier deploy. Keep its owner."""
+    def _apply_edits(self, deployment: str, mount: Mount, uploaded: UploadedPath, live: Path | None) -> None:
+        if mount.payload is not None:
+            from gary.uploads.edits import apply_edits
 
-        def is_outdated() -> bool:
-            return (found := content_hash_of(path)).startswith(FILE) and found in outdated and not path.is_symlink()
-
-        if is_outdated():
-            if not is_replicated:
+            path, outdated = live or Path(mount.source), set(mount.replaces) - {mount.imprint}
+            if live is None:
                 self._check_outside(path)
-            with self._open_payload(deployment, payload) as source, atomic_create(path, replaces=True) as staged:
-                unpack(source, staged, is_written=True)
-                former = path.lstat()
-                set_permissions(
-                    staged, Permissions(former.st_uid, former.st_gid, staged.stat().st_mode & 0o777), is_written=True
-                )
-                if not is_outdated():
-                    raise MountError("the file was modified during the update, so it was not replaced")
+            apply_edits(path, uploaded, outdated, partial(self.open_payload, deployment, mount.payload))
 
     def _check_outside(self, path: Path) -> None:
         if Path(os.path.realpath(path)).is_relative_to(self._dirs.state_dir) or self._dirs.holds(str(path)):
@@ -259,12 +248,12 @@ class HostFiles:
             )
         key = deployment, payload.digest
         try:
-            with self._open_payload(deployment, payload) as source, atomic_create(path) as made:
+            with self.open_payload(deployment, payload) as source, atomic_create(path) as made:
                 unpack(source, made, is_written=is_written, progress=partial(self._unpacked.__setitem__, key))
         finally:
             self._unpacked.pop(key, None)
 
-    def _open_payload(self, deployment: str, payload: Payload) -> Archive:
+    def open_payload(self, deployment: str, payload: Payload) -> Archive:
         if payload.data is not None:
             return io.BytesIO(payload.data)
         if self._store.discard_if_damaged(deployment, payload.digest):

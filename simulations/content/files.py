@@ -93,7 +93,8 @@ class Files:
 
     def _needs_initial_contents(self, mount: Mount, imprints: Mapping[str, str], seedable: Collection[str]) -> bool:
         if mount.source in imprints:
-            return mount.imprint != imprints[mount.source] and imprints[mount.source] in mount.replaces
+            is_outdated = mount.imprint != imprints[mount.source] and imprints[mount.source] in mount.replaces
+            return is_outdated and mount.payload is not None
         may_seed = mount.source in seedable or imprints is not self.own  # Replicated data can be older than the mount.
         if not may_seed or (mount.payload is None and mount.imprint == UNKNOWN):
             raise ContentFailed(f"{mount.source} is missing on this host")

@@ -32,10 +32,12 @@ from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import KeepCopies
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.project_requests import InspectData, SurveyEngine
-from gary.core.volumes.path_search import NETWORK, Search, SearchShared, trail
+from gary.core.io.upload_requests import InspectedUpload, InspectUpload, ListUpload
+from gary.core.volumes.path_search import NETWORK, OTHER, Search, SearchShared, trail
 from gary.model.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
+from gary.spec.host_data import UNKNOWN
 from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
 from simulations.content import surveys
@@ -99,6 +101,8 @@ class TransferWorkers:
             CountUnpacked: self._count_unpacked,
             GuardFiles: self._guard_files,
             KeepFiles: self._keep_files,
+            InspectUpload: self._inspect_upload,
+            ListUpload: self._list_upload,
             Search: self._search,
             SearchShared: self._search_shared,
             SurveyEngine: surveys.survey_engine,
@@ -303,6 +307,16 @@ class TransferWorkers:
         if removed := host.files.keep(question.needed, containers):
             for see in self._watching_removals:
                 see(host, removed)
+
+    def _inspect_upload(self, host: Host, question: InspectUpload) -> Steps[InspectedUpload]:
+        yield ANSWER_S
+        places = (*(tree.imprints for tree in map(host.data.live, question.stores) if tree), host.files.own)
+        found = next((each[question.path.source] for each in places if question.path.source in each), "")
+        return InspectedUpload(found if found in ("", UNKNOWN, *question.versions) else OTHER)
+
+    def _list_upload(self, host: Host, question: ListUpload) -> Steps[dict[str, str]]:
+        yield ANSWER_S
+        raise ContentFailed("a simulated archive has no files")
 
     def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
         yield ANSWER_S

@@ -11,7 +11,7 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
-from gary.cli.uploads.relative_mounts import RelativeMounts
+from gary.cli.uploads.relative_mounts import OwnCopy, RelativeMounts
 from gary.cli.uploads.secret_values import with_values
 from gary.cli.uploads.tar_archives import CannotUpload
 from gary.cli.uploads.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
@@ -33,13 +33,14 @@ class DeployBundle:
     """An application's spec, the large files to upload with it, and notes for the user.
 
     ``notes`` is keyed by a mount's relative path (``Mount.beside``). General notes have the key "". ``users`` has the
-    services that mount each such path.
+    services that mount each such path. ``copies`` has the writable ones.
     """
 
     spec: Spec
     blobs: tuple[Blob, ...] = ()
     notes: Mapping[str, list[str]] = field(default_factory=dict)
     users: Mapping[str, Collection[str]] = field(default_factory=dict)
+    copies: Mapping[str, OwnCopy] = field(default_factory=dict)
 
     def with_notes(self, answer: DeployReply) -> DeployReply:
         """Return the agent's response to a deploy with this bundle's notes added.
@@ -91,7 +92,7 @@ def create_bundle(
     notes |= relative_mounts.notes
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
-    return DeployBundle(*artifacts.embed_small_files(spec), notes, users)
+    return DeployBundle(*artifacts.embed_small_files(spec), notes, users, relative_mounts.copies)
 
 
 def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
@@ -124,11 +125,12 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], D
     answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
     wanted = writable - at_hosts - set(answer.get("seeds_needless", ()))
-    if wanted:
+    updated = set(answer.get("updated_mounts", ()))
+    if wanted - updated:  # On the hosts, the service has not written to the others.
         from gary.cli.uploads.local_writers import check_not_written
 
-        check_not_written(spec, wanted)
-    spec = revised(spec, lambda service: mounts.with_initial_contents(service, wanted))
+        check_not_written(spec, wanted - updated)
+    spec = revised(spec, lambda service: mounts.with_initial_contents(service, wanted, updated))
     if paths := sorted(mounts.obstacles.keys() - at_hosts):
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
         hint = "or copy the files to the hosts and mount them by absolute path"

@@ -2,29 +2,41 @@
 
 from __future__ import annotations
 
+import math
 import os
 import posixpath
-from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.cli.uploads.tar_archives import CannotUpload, Tree, packed, survey
+from gary.core.io.upload_requests import LISTED_FILES_MAX
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
-from gary.uploads.content_hashes import content_hash_of
+from gary.uploads.content_hashes import file_digests, hash_of, portable
 
 _NAMED_MAX = 3
+
+
+@dataclass(frozen=True, slots=True)
+class OwnCopy:
+    """What the user has at a writable path. ``files`` is a ``portable`` listing, unless there are too many."""
+
+    source: str
+    imprint: str
+    files: Mapping[str, str] | None
 
 
 class RelativeMounts:
     """Scans and packs the relative bind mounts of one deploy, reading each path only once.
 
     Three attributes collect messages by relative path (``Mount.beside``). ``plans`` are shown in a dry run, ``notes``
-    in every deploy, and ``obstacles`` explain why a read-only path cannot be uploaded.
+    in every deploy, and ``obstacles`` explain why a read-only path cannot be uploaded. ``copies`` has each writable
+    path.
     """
 
     def __init__(self, spec: Spec, artifacts: PayloadSpool, size_bytes_max: int) -> None:
@@ -37,7 +49,7 @@ class RelativeMounts:
             if has_initial_contents(service, mount)
         }
         self._payloads: dict[object, Payload] = {}
-        self._content_hashes: dict[str, str] = {}
+        self.copies: dict[str, OwnCopy] = {}
         self.plans: dict[str, str] = {}
         self.notes: dict[str, list[str]] = {}
         self.obstacles: dict[str, CannotUpload] = {}
@@ -48,18 +60,38 @@ class RelativeMounts:
         """
         return replace(service, mounts=tuple(self._scan_mount(service, mount) for mount in service.mounts))
 
-    def with_initial_contents(self, service: Service, wanted: Container[str]) -> Service:
-        """Return ``service`` with archives of the initial contents of its writable mounts whose paths are in
-        ``wanted``.
+    def with_initial_contents(self, service: Service, wanted: Container[str], updated: Container[str]) -> Service:
+        """Return ``service`` with archives of its writable mounts whose paths are in ``wanted``.
+
+        The ``updated`` ones are already on the hosts, so the writable mounts inside them are left out.
         """
 
         def filled(mount: Mount) -> Mount:
             if not mount.imprint or mount.beside not in wanted:
                 return mount
-            payload = self._payload(mount, {})
-            return replace(mount, payload=payload) if payload else replace(mount, imprint=UNKNOWN)
+            is_packed = (mount.source,) in self._payloads
+            payload = self._payload(mount, {}, is_whole=mount.beside not in updated)
+            if payload and not is_packed:  # The user may have saved a file since the scan.
+                self.copies[mount.beside] = self._read_copy(mount.source)
+            return replace(mount, payload=payload, imprint=self.copies[mount.beside].imprint if payload else UNKNOWN)
 
         return replace(service, mounts=tuple(map(filled, service.mounts)))
+
+    def _read_copy(self, source: str) -> OwnCopy:
+        """A writable mount inside another has its own content hash, and is no part of the outer one's."""
+        inner = {os.path.relpath(path, source) for path in self._written if is_within(path, source)}
+        first: list[tuple[str, str]] = []
+
+        def noted(digests: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+            for item in digests:
+                first.extend([item] if len(first) <= LISTED_FILES_MAX else [])
+                yield item
+
+        try:
+            imprint = hash_of(noted(file_digests(Path(source), self._size_bytes_max, math.inf, inner.__contains__)))
+        except OSError:
+            return OwnCopy(source, "" if _is_missing(source) else UNKNOWN, None)
+        return OwnCopy(source, imprint, portable(first) if len(first) <= LISTED_FILES_MAX else None)
 
     def _scan_mount(self, service: Service, mount: Mount) -> Mount:
         if not mount.beside:
@@ -67,9 +99,9 @@ class RelativeMounts:
         if _is_special(mount.source):
             return self._use_host_path(mount, "is a socket, FIFO or device")
         if has_initial_contents(service, mount):
-            if mount.source not in self._content_hashes:
-                self._content_hashes[mount.source] = content_hash_of(Path(mount.source), self._size_bytes_max)
-            return replace(mount, imprint=self._content_hashes[mount.source])
+            if mount.beside not in self.copies:
+                self.copies[mount.beside] = self._read_copy(mount.source)
+            return replace(mount, imprint=self.copies[mount.beside].imprint)
         if not mount.read_only:
             return mount.of_the_host()
         if outer := [beside for source, beside in self._written.items() if is_within(mount.source, source)]:
@@ -87,11 +119,11 @@ class RelativeMounts:
         ]
         return mount.of_the_host()
 
-    def _payload(self, mount: Mount, mount_points: Mapping[str, bool]) -> Payload | None:
+    def _payload(self, mount: Mount, mount_points: Mapping[str, bool], *, is_whole: bool = False) -> Payload | None:
         key = mount.source, *sorted(mount_points.items())
         if key in self._payloads or mount.beside in self.obstacles:
             return self._payloads.get(key)
-        data = [source for source in self._written if mount.read_only and is_within(source, mount.source)]
+        data = [source for source in self._written if not is_whole and is_within(source, mount.source)]
         try:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
             with progress_message(f"packing {shown_path(mount.beside)} ({_size_summary(tree)})"):
@@ -102,7 +134,8 @@ class RelativeMounts:
             else:  # Not an error yet: a host may already have the data.
                 self.notes[mount.beside] = [f"is not uploaded: it {obstacle}"]
             return None
-        self.notes[mount.beside] = list(_notes(tree, [os.path.relpath(source, mount.source) for source in data]))
+        named = [os.path.relpath(source, mount.source) for source in data if mount.read_only]
+        self.notes[mount.beside] = list(_notes(tree, named))
         if mount.read_only:
             self.plans[mount.beside] = (
                 f"({_size_summary(tree)}) would be uploaded to each host that needs it, and mounted read-only"

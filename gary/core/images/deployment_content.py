@@ -6,7 +6,13 @@ from dataclasses import replace
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.initial_contents import enclosing_mounts, seedable, with_versions
+from gary.core.deployments.volumes.initial_contents import (
+    edited_around,
+    edited_sources,
+    enclosing_mounts,
+    seedable,
+    with_versions,
+)
 from gary.core.images.artifacts import (
     Artifact,
     contents_in,
@@ -100,14 +106,13 @@ class DeploymentContent:
         if all(mount.read_only or mount.payload is None for mount in service.mounts):
             return set()
         state, node = self._state, self._node.node
-        renewed = {
-            mount.source for mount in with_versions(state, service).mounts if set(mount.replaces) - {mount.imprint}
-        }
+        renewed = set(edited_sources(with_versions(state, service)))
         return renewed.union(*(seedable(state, node, slot, service) for slot in self._slots(service)))
 
     def _enclosing(self, service: Service) -> tuple[Mount, ...]:
         slots = self._slots(service) if service.mounts else ()
-        return tuple(mount for slot in slots for mount in enclosing_mounts(self._state, self._node.node, slot, service))
+        outer = (mount for slot in slots for mount in enclosing_mounts(self._state, self._node.node, slot, service))
+        return (*outer, *edited_around(self._state, service))
 
     def _slots(self, service: Service) -> list[Slot]:
         return [

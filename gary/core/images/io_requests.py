@@ -132,6 +132,21 @@ class Keep(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
+class UploadedPath:
+    """The host path of a writable relative bind mount, and what is needed to compare it with its uploads.
+
+    - ``inner``: the writable mounts inside it, which have uploads of their own. They are relative to ``source``.
+    - ``mount_points``: likewise, where the engine may have created an empty file for another mount.
+    - ``size_bytes_max``: a path with more contents cannot be an upload, and is not read.
+    """
+
+    source: str
+    inner: frozenset[str] = frozenset()
+    mount_points: frozenset[str] = frozenset()
+    size_bytes_max: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     """Request to create the files and directories that a container of ``service`` mounts, from the content store.
 
@@ -139,6 +154,7 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     ``seedable``: the sources of writable mounts that may be created if missing; any other relative bind mount must
     exist. ``creatable``: absolute paths to create as empty directories if missing, each with a parent that must exist.
     ``replicated``: the container's request, if it uses replicated data. Initial contents then go into the live data.
+    ``edited``: the paths that get their mount's upload if they still have a version that it ``replaces``.
     """
 
     deployment: DeploymentId
@@ -149,6 +165,7 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     creatable: tuple[tuple[str, str], ...] = ()
     replicated: StartRequest | None = None
     application: str = ""
+    edited: tuple[UploadedPath, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,14 @@ from functools import partial
 
 from gary.core.clock import DelayedCall
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.initial_contents import enclosing_mounts, seedable, with_versions
+from gary.core.deployments.volumes.initial_contents import (
+    edited_around,
+    edited_sources,
+    enclosing_mounts,
+    seedable,
+    uploaded_path,
+    with_versions,
+)
 from gary.core.deployments.volumes.missing_mount_directories import creatable, excluded_directories
 from gary.core.images.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
 from gary.core.images.node_interface import ContentNode
@@ -118,12 +125,13 @@ class MountPreparer:
         given_up = deployment.data_gate.given_up_paths(labels.slot, request.service)
         absolute = ((path, "/") for path in given_up if path in host_sources(request.service))
         request, new = _with_live_directories(request, (*self._creatable(deployment.local_state, request), *absolute))
-        service = request.service
+        service, state = request.service, deployment.local_state
+        around = () if only_creates else edited_around(state, service)
         # That runtime rejects mounts with its own error.
-        if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
+        if not (has_files(service) or new or around) or runtime == RuntimeName.PROCESS:
             operate(request)
             return
-        outer = enclosing_mounts(deployment.local_state, here.node, labels.slot, service)
+        outer = enclosing_mounts(state, here.node, labels.slot, service)
 
         def clear_progress() -> None:
             self._under_way.pop((labels.deployment, labels.slot), None)
@@ -135,25 +143,24 @@ class MountPreparer:
 
         def prepared(mounts: tuple[Mount, ...]) -> None:
             clear_progress()
-            operate(replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
+            operate(replace(request, service=replace(service, mounts=mounts[len(outer) + len(around) :], files=())))
 
         self._is_in_use, self._kept = True, None
         self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        sources = seedable(deployment.local_state, here.node, labels.slot, service).union(
-            (mount.source for mount in outer), given_up
-        )
+        sources = seedable(state, here.node, labels.slot, service).union((mount.source for mount in outer), given_up)
+        to_prepare = replace(service, mounts=(*outer, *around, *service.mounts))
         if only_creates:  # The previous container may still be writing.
-            to_prepare = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
+            to_prepare = replace(to_prepare, mounts=tuple(replace(mount, replaces=()) for mount in to_prepare.mounts))
         else:
-            to_prepare = with_versions(deployment.local_state, service)
-        to_prepare = replace(to_prepare, mounts=(*outer, *to_prepare.mounts))
+            to_prepare = with_versions(state, to_prepare)
+        edited = tuple(uploaded_path(state, source) for source in edited_sources(to_prepare))
         self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
         replicated = None if request.replicated is None else replace(request, service=to_prepare)
         question = PrepareMounts(
             labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new, replicated, request.application
         )
-        here.questions.ask(question, prepared, ended)
+        here.questions.ask(replace(question, edited=edited), prepared, ended)
 
     def _creatable(self, state: State, request: StartRequest) -> tuple[tuple[str, str], ...]:
         """Return the missing bind mount directories that may be created for a new container.

@@ -3,7 +3,8 @@
 A move or a release leaves an outdated copy behind. If that has not changed since, a later deploy can ignore it.
 
 The records are ``used/<deployment>`` in the table ``deployment``. Each maps the hash of a name to a Unix time, because
-only members may store the name (rule 2).
+only members may store the name (rule 2). After a removal, they also have the content hash of each upload that the host
+has received, so that the next deploy can tell that nothing has written to it.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from gary.core.deployments.volumes.data_mounts import written_in_any_spec
 from gary.core.deployments.volumes.data_places import all_copies
 from gary.core.storage.stored_records import unpack_or_none
 from gary.core.volumes.path_search import salted_hash
+from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import PutRecord, Table, Write
 
@@ -40,6 +42,9 @@ class DataUses:
         uses = ((ends.get(salted_hash(id, name), 0.0), id) for id, ends in self._ends.items())
         return max((use for use in uses if use[0]), default=(0.0, ""))
 
+    def was_uploaded(self, id: DeploymentId, imprint: str) -> bool:
+        return salted_hash(id, imprint) in self._ends.get(id, {})
+
     def note(self, id: DeploymentId, names: Iterable[str], wall_s: float) -> list[Write]:
         """Record that the deployment has used ``names`` until now. Return the disk writes."""
         if not (ends := {salted_hash(id, name): float(wall_s) for name in sorted(names)}):
@@ -52,4 +57,8 @@ class DataUses:
         last = state.before_removal
         has_written = any((copy.node, copy.slot) == (node, slot) for copy in all_copies(last))
         is_ordinary = has_written and slot not in replicated_slots(last) and state.drill is None
-        return self.note(id, written_in_any_spec(last, (slot,)) if is_ordinary else (), wall_s)
+        names = written_in_any_spec(last, (slot,)) if is_ordinary else set()
+        if state.is_removed and state.drill is None and (service := last.service(slot)):
+            mounts = (mount for mount in service.mounts if mount.payload and not mount.read_only)
+            names.update(mount.imprint for mount in mounts if ORIGINAL_AT + node not in mount.replaces)
+        return self.note(id, names, wall_s)

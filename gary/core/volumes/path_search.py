@@ -15,6 +15,8 @@ from gary.core.io.base import IoRequest
 
 HIDDEN = "hidden"
 """Returned instead of a content hash if the host cannot tell whether the path exists."""
+OTHER = "other"
+"""In a reply, alone or after ``FILE`` or ``TREE``: contents that the asking node does not know."""
 NETWORK = "network"
 """The path is on a network file system, or would be if it were created."""
 PROJECT = "project"
@@ -37,11 +39,13 @@ class Search(IoRequest[tuple[str, ...]]):
     """Request to compute the content hash of each path in ``sought`` on this host.
 
     A result is ``HIDDEN`` if the host cannot tell, and empty if the path is missing or ``policy`` forbids mounting it.
+    ``inner``: the salted hashes of paths that do not count toward the hash of a directory around them.
     """
 
     salt: str
     sought: tuple[HashedPath, ...]
     policy: Policy
+    inner: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

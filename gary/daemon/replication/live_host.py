@@ -120,6 +120,16 @@ class LiveHost:
 
         return await asyncio.to_thread(find)
 
+    async def place_of(self, stores: Collection[Store], path: str) -> Path | None:
+        """Return where the live data of ``stores`` has a host path, if at all. Raises ``DataError`` or ``OSError``."""
+        mount = DataMount(DataKind.PATH, path, "")
+
+        def find() -> Path | None:
+            entries = (LiveData(self._snapshots.find(store).live.resolve() / DATA).covering(mount) for store in stores)
+            return next((entry.path_of(mount) for entry in entries if entry), None)
+
+        return await asyncio.to_thread(find)
+
     async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """Return the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
         async with self._mounts(request) as (_, mounts):

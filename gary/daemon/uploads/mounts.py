@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,18 +24,23 @@ from gary.spec import Mount, Service
 from gary.uploads.directories import MountDirs
 from gary.uploads.errors import MountError
 from gary.uploads.retention import retained_fingerprints
+from gary.volumes.errors import DataError
 
 if TYPE_CHECKING:
+    from gary.core.io.upload_requests import InspectedUpload, InspectUpload, ListUpload
     from gary.daemon.uploads.mounted_file_watch import ModeWatch
     from gary.uploads.write_secrets_and_files import HostFiles
+    from gary.volumes.replication.snapshots import Store
 
 LivePaths = Callable[[StartRequest], Awaitable[Mapping[str, Path]]]
 """Returns the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
+LivePath = Callable[[Collection["Store"], str], Awaitable[Path | None]]
+"""Returns the place of a host path in the live data of the stores, if it is there. Raises ``DataError``."""
 
 MOUNT_THREADS_MAX = 3
 """The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
 
-_handler = fails_with(MountError, RuntimeFailure, OSError)
+_handler = fails_with(MountError, DataError, RuntimeFailure, OSError)
 _log = logging.getLogger(__name__)
 
 
@@ -79,9 +84,8 @@ class Files:
                 return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
             await check_paths(self._policy, request.application, service)
             live = await live_paths(request.replicated) if live_paths and request.replicated else None
-            mounts = await asyncio.to_thread(
-                self._host.prepare, deployment, fingerprint, service, request.seedable, request.creatable, live
-            )
+            paths = request.seedable, request.creatable, live, request.edited
+            mounts = await asyncio.to_thread(self._host.prepare, deployment, fingerprint, service, *paths)
             self._guard(deployment, fingerprint, service)
             return mounts
 
@@ -110,6 +114,23 @@ class Files:
         return found if is_mountable else (HIDDEN,) * len(found)
 
     @_handler
+    async def inspect_upload(self, request: InspectUpload, live_path: LivePath) -> InspectedUpload:
+        from gary.uploads.inspection import inspect_upload
+
+        if not all([await self.is_local(name) for name in self._runtimes]):
+            raise MountError("the engine does not see the agent's files")
+        live = await live_path(request.stores, request.path.source) if request.stores else None
+        async with self._search_lock:
+            return await asyncio.to_thread(inspect_upload, request, live, self._policy)
+
+    @_handler
+    async def list_upload(self, request: ListUpload) -> Mapping[str, str]:
+        from gary.uploads.inspection import list_upload
+
+        async with self._search_lock:
+            return await asyncio.to_thread(list_upload, self._host, request)
+
+    @_handler
     async def keep(self, request: KeepFiles) -> None:
         self._needed = dict(request.needed)
         await self._remove_unused()
@@ -117,11 +138,11 @@ class Files:
     @cached_property
     def _host(self) -> HostFiles:
         """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
-        from gary.transfer.images.blob_store import Store
+        from gary.transfer.images.blob_store import Store as BlobStore
         from gary.uploads.write_secrets_and_files import HostFiles
 
         free_bytes = self._config.disk_free_mb * 10**6
-        return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
+        return HostFiles(self.places, BlobStore(self._config.content_dir, free_bytes), free_bytes)
 
     def _guard(self, deployment: str, fingerprint: str, service: Service) -> None:
         from gary.daemon.uploads.mounted_file_watch import ModeWatch

@@ -128,7 +128,7 @@ def test_a_node_runs_only_allowed_and_supported_services_and_reports_why(shared_
     assert len(host.engine.ask("GET", "/containers/json?all=1")) == 1
 
 
-def test_the_chosen_hosts_data_wins_and_a_file_is_updated_until_the_service_modifies_it(
+def test_the_chosen_hosts_data_wins_and_edits_arrive_until_the_service_writes(
     shared_hosts: Cluster, path: Path
 ) -> None:
     line = "cat /word /seed/first >> /data/rows; trap exit TERM; sleep 1000000 & wait"
@@ -157,9 +157,16 @@ def test_the_chosen_hosts_data_wins_and_a_file_is_updated_until_the_service_modi
     (mine / "compose.yaml").write_text(json.dumps(file))
     assert f"./data already exists on {home.name}" in str(deploy("one ", "real one seed "))
     (mine / "seed" / "first").write_text("later ")
-    deploy("two ", "real one seed two seed ")
+    deploy("two ", "real one seed two later ")
     (theirs / "word").write_text("written ")
-    assert "./word was changed both" in str(deploy("three ", "real one seed two seed "))
+    (theirs / "seed" / "own").touch()
+    (mine / "seed" / "first").rename(mine / "seed" / "second")
+    left = deploy("three ", "real one seed two later ")["left_edits"]
+    assert [(row["path"], *edit.values()) for row in left for edit in row["edits"]] == [
+        ("seed", "first", "deleted", False),
+        ("seed", "second", "added", False),
+        ("word", ".", "changed", True),
+    ]
     assert (theirs / "word").read_text() == "written "
     assert (mine / "data" / "rows").read_text() == "sample "
 

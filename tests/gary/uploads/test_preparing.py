@@ -18,10 +18,9 @@ from gary.core.host.host_policy import Policy
 from gary.daemon.access.host_access import check_links
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from gary.spec.host_data import FILE, UNKNOWN
+from gary.spec.host_data import UNKNOWN
 from gary.transfer.images.blob_store import Store
 from gary.uploads.archives import remove
-from gary.uploads.content_hashes import content_hash_of
 from gary.uploads.directories import MountDirs
 from gary.uploads.errors import MountError
 from gary.uploads.write_secrets_and_files import HostFiles
@@ -144,14 +143,6 @@ def test_initial_contents_are_never_written_into_the_state_directory(node: Node)
     node.data.parent.symlink_to(node.directories.state_dir)
     with pytest.raises(MountError, match="the agent's own directories"):
         node.prepare(node.mount(TREE))
-
-
-def test_a_single_file_is_replaced_only_while_the_service_has_not_changed_it(node: Node) -> None:
-    path = node.prepare(node.mount(packed(entry(".", b"one"))))
-    second = node.mount(packed(entry(".", b"two")), imprint=f"{FILE}2", replaces=(content_hash_of(path),))
-    assert node.prepare(second, may_seed=False).read_text() == "two"
-    path.write_text("its own")
-    assert node.prepare(second, may_seed=False).read_text() == "its own"
 
 
 def test_an_agent_that_cannot_chown_fails_only_if_the_owner_matters(

@@ -1,4 +1,4 @@
-"""Tests that a writable relative bind mount is uploaded once, and that data already on a host takes precedence."""
+"""Tests that a writable relative bind mount is uploaded, and that data already on a host takes precedence."""
 
 from __future__ import annotations
 
@@ -55,12 +55,13 @@ def containers(cluster: Cluster) -> set[tuple[str, str]]:
     return {(host.name, container.id) for host in cluster.hosts for container in host.engine.present(cluster.clock.now)}
 
 
-def test_a_directory_is_uploaded_once_even_if_it_changes_in_any_checkout() -> None:
+def test_a_directory_is_not_uploaded_again_from_a_checkout_that_lacks_its_files() -> None:
     cluster = cluster_with_data()
-    assert "./data will be uploaded once (1 KiB)" in deploy(cluster, shop(beside("tree:1")))["notes"][0]
-    for later in (beside("tree:2"), beside(UNKNOWN), beside("", project="/srv/other")):
+    assert "./data will be uploaded (1 KiB)" in deploy(cluster, shop(beside("tree:1")))["notes"][0]
+    for later in (beside("tree:1"), beside(UNKNOWN), beside(""), beside(EMPTY, project="/srv/other")):
         answer = deploy(cluster, shop(later))
         assert (answer["generation"], answer["seeds_needless"]) == (1, ["data"])
+        assert ("./data keeps its contents" in str(answer["notes"])) is (later.imprint != "tree:1")
     assert on_disks(cluster) == [{DATA: "tree:1"}]
 
 
@@ -205,23 +206,6 @@ def test_a_service_that_reads_part_of_a_writable_mount_runs_on_the_writers_host(
 
 
 @pytest.mark.long
-def test_a_file_follows_the_users_copy_until_the_service_changes_it() -> None:
-    cluster = cluster_with_data()
-    deploy(cluster, shop(beside("file:1")))
-    for version in ("file:2", "file:1"):
-        before = containers(cluster)
-        deploy(cluster, shop(beside(version)))
-        assert on_disks(cluster) == [{DATA: version}]
-        assert before.isdisjoint(containers(cluster))
-    home(cluster).files.own[DATA] = "file:written"
-    for version in ("file:1", "file:3"):
-        answer = deploy(cluster, shop(beside(version)))
-        assert answer["generation"] == 3
-        assert ("was changed both locally and on" in str(answer["warnings"])) is (version == "file:3")
-    assert on_disks(cluster) == [{DATA: "file:written"}]
-
-
-@pytest.mark.long
 @pytest.mark.parametrize("read_only", [False, True])
 def test_a_mount_deployed_as_a_host_path_stays_a_host_path_until_its_service_changes(read_only: bool) -> None:
     cluster = cluster_with_data(*["tree:rows"] * 4)
@@ -244,20 +228,11 @@ def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home_
         deploy(cluster, shop(beside(version)))
     answer = deploy(cluster, shop(beside("file:empty", project="/srv/other")), at=3)
     assert on_disks(cluster) == [{DATA: "file:rows"}]
-    assert "the service's version is kept" in str(answer["warnings"])
+    assert "deployed from the checkout on n0" in str(answer["notes"])
     cluster.hosts[0].files.own[DATA] = "file:copied"
     for version in ("file:copied", "file:next"):
         deploy(cluster, shop(beside(version, project="/srv/other")), at=3)
     assert on_disks(cluster) == [{DATA: "file:next"}]
-
-
-@pytest.mark.long
-def test_a_file_that_is_edited_on_one_home_node_reaches_the_others() -> None:
-    cluster = cluster_with_data()
-    for version in ("file:1", "file:2", "file:3"):
-        cluster.hosts[0].files.own[DATA] = version
-        deploy(cluster, shop(beside(version), replicas=2))
-    assert on_disks(cluster) == [{DATA: "file:3"}] * 2
 
 
 @pytest.mark.long

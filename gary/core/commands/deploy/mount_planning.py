@@ -21,8 +21,11 @@ from gary.core.commands.volumes.mounts.carry_over import (
     newly_read_data,
     services_with_new_data,
     with_host_paths,
+    without_empty_checkouts,
     writable_relative_mounts,
 )
+from gary.core.commands.volumes.mounts.edit_search import search_edited
+from gary.core.commands.volumes.mounts.edits import edited_mounts
 from gary.core.commands.volumes.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.volumes.mounts.initial_contents import (
     Hosts,
@@ -131,7 +134,7 @@ async def plan_mounts(
     id, spec = here.enrolment.id_of(given.name), given
     state = with_locations(State() if deployment is None else deployment.state, seeding.loans)
     spec = restored_specs.with_unfinished_restore(state, spec)
-    spec = with_planned_sources(here, command, state, spec)
+    spec = with_planned_sources(here, command, state, without_empty_checkouts(state, spec))
     if deployment is not None:
         check_name_available(deployment, spec, command)
         spec = with_host_paths(state, spec, partial(with_carried_over, here, state))
@@ -140,11 +143,14 @@ async def plan_mounts(
     judged = _paths_to_judge(state, spec)
     mounts = [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
     chooses = search is not None or (take_over is not None and deployment is None)
-    if found is None and (mounts or chooses):
+    edited = edited_mounts(state.spec, spec)
+    if found is None and (mounts or chooses or edited):
         _check_contents_included(mounts, command)
         found, nodes = PathSearchResult(), _nodes_to_search(here, state, mounts)
         if mounts:
             found = await search_paths(here, id, spec, mounts, nodes, asks_shared=bool(judged))
+        if edited and deployment is not None:
+            found.edited = await search_edited(here, deployment, edited)
         if chooses:
             from gary.core.commands.deploy.data_choice.search import choose_data
 
@@ -165,6 +171,7 @@ async def plan_mounts(
         place_at_existing_volumes(state, spec, search, _hosts(here, id, command), seeding)
     if writable_relative_mounts(spec):
         spec = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command), seeding)
+        _check_contents_included([mount for mount in edited if mount.beside not in seeding.needless], command)
     if search is not None and found is not None:
         from gary.core.commands.volumes.mounts.existing_data import place_at_existing_directories
 

@@ -65,6 +65,10 @@ def plan_change(
         planned["replicas_before"] = {service.name: service.replicas for service in old.services}
     if seeding.needless:
         planned["seeds_needless"] = seeding.needless
+    if seeding.edits.kept:
+        planned["kept_mounts"] = seeding.edits.kept
+    if seeding.edits.updated:
+        planned["updated_mounts"] = seeding.edits.updated
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
     _plan_replication(here, State() if state is None else state, spec, command, planned, seeding)

@@ -1,15 +1,24 @@
-"""Decide whether a host may initialize a writable bind mount from files uploaded with the deploy. No IO."""
+"""Decide whether a host may initialize or edit a writable bind mount from the files that a deploy has uploaded.
+
+No IO.
+"""
 
 from __future__ import annotations
 
+import posixpath
+from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
+from gary.core.images.io_requests import UploadedPath
 from gary.model.frozen_text import IN_PLACE
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Service
-from gary.spec.host_data import FILE, has_initial_contents, is_within
+from gary.spec.host_data import EMPTY, FILE, TREE, has_initial_contents, is_within
+
+SIZE_MARGIN_BYTES = 2**24
+"""How much larger than the known uploads a path may be, and still be compared. It may have one that is forgotten."""
 
 
 def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:
@@ -46,15 +55,91 @@ def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -
     return tuple(found[source] for source in sorted(found))
 
 
+def edited_around(state: State, service: Service) -> tuple[Mount, ...]:
+    """Return other services' mounts with edits that contain a path that ``service`` reads. It may start before them."""
+    read = [mount.source for mount in service.mounts if mount.read_only and mount.beside and mount.payload is None]
+    current = _current_uploads(state) if read else {}
+    own = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
+    around = (source for source in sorted(current.keys() - own) if any(is_within(path, source) for path in read))
+    return tuple(current[source] for source in around if _has_edits(_widened(state, current[source])))
+
+
 def with_versions(state: State, service: Service) -> Service:
-    """Return ``service`` with its writable files allowed to replace later versions, so a rollback restores them."""
-    mounts = (mount for spec in state.specs.values() for item in spec.services for mount in item.mounts)
-    known = [mount for mount in mounts if IN_PLACE + mount.imprint not in mount.replaces]
+    """Return ``service`` with all the versions that each of its writable mounts replaces when a container starts.
+
+    Later versions count too, so that a rollback restores the files. A mount with an outdated upload replaces none.
+    """
+    written = [mount for mount in service.mounts if has_initial_contents(service, mount)]
+    current = {source: mount.imprint for source, mount in _current_uploads(state).items()} if written else {}
 
     def widened(mount: Mount) -> Mount:
-        if not mount.imprint.startswith(FILE):
-            return mount
-        later = (item.imprint for item in known if item.source == mount.source and mount.imprint in item.replaces)
-        return replace(mount, replaces=tuple(sorted({*mount.replaces, *later} - {""})))
+        is_current = mount in written and current.get(mount.source) == mount.imprint
+        return _widened(state, mount) if is_current else replace(mount, replaces=())
 
     return replace(service, mounts=tuple(map(widened, service.mounts)))
+
+
+def edited_sources(service: Service) -> list[str]:
+    """Return the sources that may have to be edited for a service that ``with_versions`` has returned."""
+    return sorted({mount.source for mount in service.mounts if _has_edits(mount)})
+
+
+def is_version(word: str) -> bool:
+    """Whether an imprint or an entry of ``Mount.replaces`` is the hash of known contents."""
+    return word == EMPTY or word.startswith((FILE, TREE))
+
+
+def version_of(mount: Mount) -> str:
+    """Return the content hash with which a mount's path is created. One that the user lacks starts empty."""
+    return mount.imprint or EMPTY
+
+
+def later_versions(state: State, mount: Mount) -> set[str]:
+    """Return the uploads that have replaced that of ``mount``, except those that a host already had."""
+    others = (other for _, other in _all_mounts(state) if other.source == mount.source and other.imprint)
+    later = (other for other in others if version_of(mount) in other.replaces)
+    return {other.imprint for other in later if IN_PLACE + other.imprint not in other.replaces}
+
+
+def uploaded_path(state: State, source: str) -> UploadedPath:
+    """Describe the path of a writable mount. The empty files of earlier mounts are still there, so all specs count."""
+    inner = {other for other in _current_uploads(state) if other != source and is_within(other, source)}
+    mount_points, size_bytes = set[str](), 0
+    for service, mount in _all_mounts(state):
+        if mount.source == source and mount.payload is not None:
+            size_bytes = max(size_bytes, mount.payload.size_bytes)
+        if has_initial_contents(service, mount):
+            top = posixpath.normpath(mount.target)
+            given = [each.target for each in service.mounts] + [file.target for file in service.files]
+            targets = map(posixpath.normpath, given)
+            paths = (posixpath.join(mount.source, posixpath.relpath(t, top)) for t in targets if is_within(t, top))
+            mount_points.update(path for path in paths if is_within(path, source))
+
+    def relative(paths: set[str]) -> frozenset[str]:
+        return frozenset(posixpath.relpath(path, source) for path in paths) - {"."}
+
+    return UploadedPath(source, relative(inner), relative(mount_points), size_bytes + SIZE_MARGIN_BYTES)
+
+
+def _widened(state: State, mount: Mount) -> Mount:
+    return replace(mount, replaces=tuple(sorted({*mount.replaces, *later_versions(state, mount)})))
+
+
+def _has_edits(mount: Mount) -> bool:
+    return mount.payload is not None and any(is_version(each) and each != mount.imprint for each in mount.replaces)
+
+
+def _current_uploads(state: State) -> dict[str, Mount]:
+    """Return the writable mounts by source. If only some of a path's services were rolled back, their version wins."""
+    found = [
+        ((name in state.updates.rolled_back, -len(mount.replaces)), mount)
+        for name, service in state.services.items()
+        for mount in service.mounts
+        if has_initial_contents(service, mount)
+    ]
+    return {mount.source: mount for _, mount in sorted(found, key=lambda each: each[0])}
+
+
+def _all_mounts(state: State) -> Iterator[tuple[Service, Mount]]:
+    services = (service for spec in state.specs.values() for service in spec.services)
+    return ((service, mount) for service in services for mount in service.mounts if mount.beside)

@@ -177,3 +177,45 @@ def test_a_file_that_changes_or_cannot_be_read_is_named_in_the_error(tmp_path: P
     (tmp_path / "a").unlink()
     with pytest.raises(CannotUpload, match="contains 'a', which cannot be read"):
         list(packed(tree, {}))
+
+
+def left_edits(*edits: tuple[str, str, bool], cause: str = "written") -> dict[str, object]:
+    rows = [{"name": name, "change": change, "is_conflict": is_conflict} for name, change, is_conflict in edits]
+    row = {"path": "conf", "node_name": "b", "cause": cause, "reason": "why", "slot": "web/1", "target": "/etc/app"}
+    return {"hosts": [{**row, "count": len(rows), "edits": rows}]}
+
+
+def test_edits_that_stay_behind_are_named_with_commands_and_not_uploaded(project: Project) -> None:
+    project.agent.commands.answers["left_edits"] = left_edits(("sub/b", "added", False), ("a%20b", "deleted", False))
+    output = project.deploy("volumes: ['./conf:/etc/app']", seeds_needless=["conf"], kept_mounts=["conf"], changes=[])
+    assert (project.web.mounts[0].payload, list(project.sent("left_edits")["files"])) == (None, ["a", "sub/b"])
+    assert "warning: your edits in ./conf stay behind, because why added sub/b deleted a b" in output
+    assert "./sub/b | gary " in output
+    assert "exec shop/web/1 rm '/etc/app/a b'" in output
+
+
+def test_no_command_overwrites_a_file_that_the_service_has_changed_too(project: Project) -> None:
+    project.agent.commands.answers["left_edits"] = left_edits(("rows", "changed", True), ("wal", "added", False))
+    output = project.deploy("volumes: ['./conf:/etc/app']", seeds_needless=["conf"], kept_mounts=["conf"])
+    assert "changed rows (also changed on b) added wal Never copy the files of a database" in output
+    assert "tar" not in output.split()
+
+
+def test_a_finished_deploy_names_the_edits_that_a_write_has_overtaken(
+    project: Project, commands: PreparedCommands
+) -> None:
+    commands.answers |= {"status": WHOLE, "left_edits": left_edits(("a", "changed", False))}
+    assert "stay behind" not in project.deploy("volumes: ['./conf:/etc/app']", updated_mounts=["conf"])
+    assert (
+        "your edits in ./conf stay behind" in gary(project.agent, "deploy", project.directory / "compose.yaml").stderr
+    )
+
+
+def test_a_writable_mount_inside_another_is_no_edit_of_the_outer_one(project: Project) -> None:
+    volumes = "volumes: ['./conf:/conf', './conf/sub:/sub']"
+    project.deploy(volumes)
+    first = project.web.mounts[0]
+    write(project.directory, {"conf/sub/b": "written"})
+    project.deploy(volumes, updated_mounts=["conf"])
+    assert (project.web.mounts[0].imprint, list(entries(project.web.mounts[0]))) == (first.imprint, [".", "a"])
+    assert "sub/b" in entries(first)

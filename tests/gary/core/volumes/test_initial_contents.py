@@ -61,7 +61,7 @@ def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node:
     spec = plan_initial_contents(
         running,
         shop(replace(MOUNT, imprint="file:2")),
-        PathSearchResult({"db": {"a": on_home_node}}),
+        PathSearchResult(edited={"db": {"a": on_home_node}}),
         FULL,
         MountPlan(),
     )

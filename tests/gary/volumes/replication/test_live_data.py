@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.images.io_requests import PrepareMounts
+from gary.core.images.io_requests import PrepareMounts, UploadedPath
 from gary.core.io.data_requests import ALL_SLOTS, FindData, KeepCopies
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
@@ -297,13 +297,14 @@ async def test_an_uploaded_file_is_created_and_updated_in_the_live_data(source: 
     path = source.files / "app.conf"
     await source.ask(importing(source))
     versions: tuple[str, ...] = ()
+    uploaded = UploadedPath(str(path), size_bytes_max=100)
     for text, expected in (("one", "one"), ("two", "two"), ("three", "edited")):
         with tarfile.open(fileobj=(archive := io.BytesIO()), mode="w") as tar:
             tar.add(local := write(tmp_path / "local", text), ".")
         upload = {"payload": Payload.of(archive.getvalue()), "imprint": content_hash_of(local), "replaces": versions}
         source.mounts = (replace(bind(path), beside="app.conf", **upload),)  # type: ignore[arg-type]
         request, versions = starting(source, path_mount(path)), (*versions, content_hash_of(local))
-        prepare = PrepareMounts(APP, text, "docker", request.service, replicated=request)
+        prepare = PrepareMounts(APP, text, "docker", request.service, replicated=request, edited=(uploaded,))
         assert not isinstance(await source.io.answer(prepare), IoFailure)
         (live,) = await sources_at_start(source, path_mount(path))
         assert (live.read_text(), path.exists()) == (expected, False)

@@ -13,8 +13,9 @@ from typing import NoReturn
 from gary.core.commands.deploy.data_choice.copies import Copy, Standing
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, StoreExport, shown_size
-from gary.core.commands.volumes.mounts.path_search import OTHER, PathSearchResult
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.spec import Mount, MountType

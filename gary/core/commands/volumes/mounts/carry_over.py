@@ -10,12 +10,13 @@ from gary import spec as specs
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
+from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.volume_locations import overlaps
-from gary.model.identity import service_of
+from gary.model.identity import NodeId, Slot, service_of
 from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, Spec
 from gary.spec.host_data import (
-    FILE,
+    EMPTY,
     has_initial_contents,
     is_anonymous,
     is_within,
@@ -78,24 +79,35 @@ def services_with_new_data(state: State, spec: Spec) -> list[Service]:
     ]
 
 
-def is_revised(before: Mount, mount: Mount) -> bool:
-    """Whether the bind mount is a single file that the user has changed since it was last uploaded."""
-    are_files = before.imprint.startswith(FILE) and mount.imprint.startswith(FILE)
-    return are_files and before.imprint != mount.imprint
+def writes(service: Service, path: str) -> bool:
+    """Whether ``service`` writes to the relative bind mount of ``path``."""
+    return any(mount.beside == path and has_initial_contents(service, mount) for mount in service.mounts)
 
 
-def already_uploaded_mounts(state: State, spec: Spec) -> list[str]:
-    """Return the writable bind mounts that the client can skip uploading, because an earlier deploy uploaded them.
+def slots_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> dict[NodeId, Slot]:
+    """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns, with a slot."""
+    names = {name for name, service in state.services.items() if writes(service, mount.beside)}
+    found: dict[NodeId, Slot] = {}
+    for slot in sorted({*state.current_replicas, *state.active_promises, *stored_data(state)}):
+        if service_of(slot) in names:
+            nodes = [homes.get(each) or home_of(state, each) for each in (slot, *slots_on_same_host(state, slot))]
+            nodes += [promise.node for promise in state.active_promises.get(slot, ())]
+            found = dict.fromkeys(filter(None, nodes), slot) | found
+    return dict(sorted(found.items()))
 
-    While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
+
+def without_empty_checkouts(state: State, spec: Spec) -> Spec:
+    """Return ``spec`` as if another checkout lacked the directories that are empty there.
+
+    Their files are usually not in version control, so nobody has deleted them.
     """
     known = writable_relative_mounts(state.spec)
-    pairs = ((known[path], mount) for path, mount in sorted(writable_relative_mounts(spec).items()) if path in known)
-    return [
-        mount.beside
-        for before, mount in pairs
-        if not is_revised(before, mount) and not (state.is_failing and before.imprint == mount.imprint)
-    ]
+
+    def unless_empty(service: Service, mount: Mount) -> Mount:
+        is_elsewhere = mount.imprint == EMPTY and known.get(mount.beside, mount).source != mount.source
+        return replace(mount, imprint="", payload=None) if is_elsewhere else mount
+
+    return with_mounts(spec, unless_empty) if known else spec
 
 
 def former_sources(state: State, spec: Spec) -> dict[str, str]:

@@ -7,33 +7,28 @@ from dataclasses import dataclass, field, replace
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import (
-    already_uploaded_mounts,
-    is_revised,
     likeliest_source,
+    slots_writing,
     with_mounts,
     with_sources,
     writable_relative_mounts,
+    writes,
 )
+from gary.core.commands.volumes.mounts.edits import EditPlan, choose_version
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
-from gary.core.deployments.volumes.data_mounts import is_replicated_path
-from gary.core.deployments.volumes.data_places import all_copies, assigned_node, stored_data
+from gary.core.deployments.volumes.data_places import all_copies, assigned_node
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.host.resources import AvailableResources
+from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
+from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
-from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents
-
-VERSIONS_MAX = 16
-"""How many earlier versions of a mounted file are remembered.
-
-A host whose copy is older than all of them treats it as modified by the service.
-"""
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents, is_within
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +79,7 @@ class MountPlan:
     - ``homes``: the slots that must start on a host that already has their paths.
     - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
     - ``needless``: the writable mounts that the client can skip uploading.
+    - ``edits``: what becomes of the user's edits of those that are already deployed.
     - ``waiting``: the services that cannot fail over as their file asks.
     - ``read_volumes``: the only host that has each of these volumes, which the services only read.
     - ``locations``: the data that was chosen over the records of earlier deploys.
@@ -100,6 +96,7 @@ class MountPlan:
     adopted: list[Slot] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
+    edits: EditPlan = field(default_factory=EditPlan)
     waiting: set[str] = field(default_factory=set)
     read_volumes: dict[str, NodeId] = field(default_factory=dict)
     locations: list[Location] = field(default_factory=list)
@@ -111,13 +108,9 @@ class MountPlan:
 
 
 def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
-    """Return the writable relative bind mounts to look up on the hosts: new ones, and files that the user changed."""
+    """Return the writable relative bind mounts that are new, and may already exist on any host."""
     known = writable_relative_mounts(old)
-    return [
-        mount
-        for path, mount in writable_relative_mounts(spec).items()
-        if path not in known or is_revised(known[path], mount)
-    ]
+    return [mount for path, mount in writable_relative_mounts(spec).items() if path not in known]
 
 
 def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> Spec:
@@ -126,7 +119,6 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     Raises ``CommandError`` if a service might start without data that exists.
     """
     known = writable_relative_mounts(state.spec)
-    plan.needless = sorted({*plan.needless, *already_uploaded_mounts(state, spec)})
     fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in known}
     former = {
         path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
@@ -134,13 +126,21 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     spec = with_sources(spec, former)
     chosen = writable_relative_mounts(spec)
     for path in sorted(chosen.keys() & known.keys()):
-        chosen[path] = _choose_version(state, known[path], chosen[path], found, hosts, plan)
-    chosen |= {path: _with_original(chosen[path], found, hosts) for path in fresh}
+        before, mount, seen = known[path], chosen[path], found.edited.get(path, {})
+        chosen[path], notes = choose_version(state, before, mount, seen, hosts.client_node, hosts.name, plan.edits)
+        plan.notes += notes
+        # While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
+        if chosen[path] is before and not (state.is_failing and before.imprint == mount.imprint):
+            plan.needless = sorted({*plan.needless, path})
+    chosen |= {path: _with_replaced(state, chosen[path], found, hosts) for path in fresh}
 
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
         if seed is not None and has_initial_contents(service, mount):
             return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
+        # A service that only reads the path, or a part of it, restarts with each edit too.
+        around = (each for each in chosen.values() if mount.beside and is_within(mount.source, each.source))
+        seed = seed or max(around, key=lambda each: len(each.source), default=None)
         return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
 
     spec = with_mounts(spec, with_seed)
@@ -190,69 +190,19 @@ def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
     return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
 
-def _choose_version(
-    state: State, before: Mount, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan
-) -> Mount:
-    """Choose between the previously uploaded version of a bind mount and the user's current one, and note why."""
-    path = shown_path(mount.beside)
-    if not is_revised(before, mount):
-        is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
-        hint = "; your changes are not uploaded, because the mount is not ':ro'" if is_changed else ""
-        place = "in replicated storage" if is_replicated_path(state, mount.source) else f"at {mount.source}"
-        plan.notes.append(f"{path} keeps the service's current contents {place}{hint}")
-        return before
-    versions = tuple(version for version in (*before.replaces, before.imprint) if version.startswith(FILE))
-    if is_replicated_path(state, mount.source):  # What a host has at that path is not the service's file.
-        proviso = "it is used only if the service has not modified its replicated copy"
-        plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}); {proviso}")
-        return replace(mount, replaces=versions[-VERSIONS_MAX:])
-    users = _nodes_writing(state, mount, {})
-    imprints = found.imprints.get(mount.beside, {})
-    writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]
-    originals = [
-        node for node in users if ORIGINAL_AT + node in before.replaces and imprints.get(node) != mount.imprint
-    ]
-    if writers := sorted({*writers, *originals}):
-        plan.warnings.append(
-            f"{path} was changed both locally and on {hosts.named(writers)}, so the service's version is kept; to use "
-            f"yours, copy it to {mount.source} there and deploy again"
-        )
-        if originals or len(writers) == len(users):
-            return before
-    unseen = [node for node in users if node not in imprints]
-    proviso = f"; on {hosts.named(unseen)} it is used only if the service has not modified its copy" if unseen else ""
-    plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}){proviso}")
-    # On such a host, the file may be the user's only copy, or the service may have written it.
-    if having := [node for node in users if imprints.get(node) == mount.imprint]:
-        versions = (*(() if having == users else versions), IN_PLACE + mount.imprint)
-    return _with_original(replace(mount, replaces=versions[-VERSIONS_MAX:]), found, hosts)
+def _with_replaced(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts) -> Mount:
+    """Let a new mount replace the unwritten uploads of an earlier one, which are the only hashes that hosts tell.
 
-
-def _with_original(mount: Mount, found: PathSearchResult, hosts: Hosts) -> Mount:
-    """Mark a mounted file as the original if the service uses the user's own copy, on the host of the deploy.
-
-    A deploy from another checkout then does not overwrite it.
+    If the service uses the user's own copy, on the host of the deploy, mark that as the original. A deploy from another
+    checkout then does not overwrite it. The client may be remote, so an earlier upload does not count as one.
     """
-    if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.client_node) == mount.imprint:
-        return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.client_node))
-    return mount
-
-
-def _writes(service: Service, path: str) -> bool:
-    return any(mount.beside == path and has_initial_contents(service, mount) for mount in service.mounts)
-
-
-def _nodes_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[NodeId]:
-    """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns."""
-    names = {name for name, service in state.services.items() if _writes(service, mount.beside)}
-    nodes: set[NodeId] = set()
-    for slot in {*state.current_replicas, *state.active_promises, *stored_data(state)}:
-        if service_of(slot) in names:
-            nodes.update(
-                homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *slots_on_same_host(state, slot))
-            )
-            nodes.update(promise.node for promise in state.active_promises.get(slot, ()))
-    return sorted(nodes - {""})
+    kind = next((kind for kind in (FILE, TREE) if mount.imprint.startswith(kind)), None)
+    imprints = found.imprints.get(mount.beside, {}) if kind else {}
+    earlier = {each for each in imprints.values() if each.startswith(kind or "")} - {mount.imprint, f"{kind}{OTHER}"}
+    was_mounted = any(mount.beside in writable_relative_mounts(spec) for spec in state.specs.values())
+    is_upload = kind == TREE and (was_mounted or mount.beside in found.former)
+    is_original = imprints.get(hosts.client_node) == mount.imprint and not is_upload
+    return replace(mount, replaces=(*sorted(earlier), *[ORIGINAL_AT + hosts.client_node] * is_original))
 
 
 def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts) -> None:
@@ -261,7 +211,7 @@ def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Path
             service for service in spec.services if is_suitable(service, hosts.rooms[node], is_running_there=False)
         ]
         if paths := [
-            shown_path(path) for path in sorted(fresh) if any(_writes(candidate, path) for candidate in possible)
+            shown_path(path) for path in sorted(fresh) if any(writes(candidate, path) for candidate in possible)
         ]:
             message = f"cannot check whether {hosts.name(node)} already has {listed(paths)}: {found.silent[node]}"
             hint = "nothing was deployed; try again, or exclude that host with a placement constraint"
@@ -300,7 +250,7 @@ def _choose_home_nodes(
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.data.has_data(slot)):
         group = (first, *slots_on_same_host(state, first))
         services = [state.services[service_of(slot)] for slot in group]
-        mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
+        mounts = [mount for path, mount in fresh.items() if any(writes(service, path) for service in services)]
         if not mounts or any(
             slot in chosen
             or home_of(state, slot)
@@ -310,7 +260,7 @@ def _choose_home_nodes(
         ):
             continue
         claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}
-        taken = {node for mount in mounts for node in _nodes_writing(state, mount, homes)} if claims else set()
+        taken = {node for mount in mounts for node in slots_writing(state, mount, homes)} if claims else set()
         left = {node: _capacity_after(services, rooms[node]) for node in claims}
         able = [
             node
@@ -346,13 +296,13 @@ def _check_one_choice(
     if mount.payload is None and mount.imprint.startswith(TREE):
         return  # The client only asks what it must pack. Hosts compare nothing until they know the archive's size.
     names = {service_of(slot) for slot in state.current_replicas if state.data.has_data(slot)}
-    services = [state.services[name] for name in sorted(names) if _writes(state.services[name], mount.beside)]
+    services = [state.services[name] for name in sorted(names) if writes(state.services[name], mount.beside)]
     imprints = found.imprints.get(mount.beside, {})
     having = {node for node, imprint in imprints.items() if imprint not in ("", EMPTY) and not imprint.startswith(FILE)}
     other = {node for node in having if _has_other_data(mount, imprints[node])}
     if not (services and other) or any(each.name == mount.source for each in plan.locations):
         return
-    path, users = shown_path(mount.beside), set(_nodes_writing(state, mount, plan.homes))
+    path, users = shown_path(mount.beside), set(slots_writing(state, mount, plan.homes))
     if having.isdisjoint(users):
         cause = f"{mount.source} has files on {hosts.named(sorted(other))}, but {services[0].name} would run elsewhere"
         hosts.check_may_start_without(state.spec.name, cause, "let it run there, or copy the files to its host")
@@ -373,20 +323,25 @@ def _check_one_choice(
 
 def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
     path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
-    own = [node for node, imprint in imprints.items() if _has_other_data(mount, imprint)]
+    own = [node for node, each in imprints.items() if _has_other_data(mount, each) and each not in mount.replaces]
     if any(each.name == mount.source for each in plan.locations):
         return  # The choice has its own note.
+    if not own and not set(imprints.values()).isdisjoint(mount.replaces):
+        plan.edits.updated.append(mount.beside)
+        plan.notes.append(f"{path} has changed since an earlier deploy left it at {mount.source}, and will be uploaded")
+        return
     if mount.beside in found.former:
-        proviso = "" if set(imprints.values()) - {EMPTY} else ", unless that was deleted"
+        proviso = "" if set(imprints.values()) - {EMPTY} else " instead of your copy, unless that data was deleted"
         plan.notes.append(
             f"{path} reuses the data that an earlier deployment with this name left at {mount.source}{proviso}"
         )
-        if mount.imprint.startswith(FILE) and own:
+        if mount.imprint.startswith((FILE, TREE)) and own:
             plan.warnings.append(
-                f"{path} on {hosts.named(own)} differs from your copy and is kept; copy yours to the host, or add ':ro'"
+                f"{path} on {hosts.named(own)} differs from your copy and is kept; if it is outdated, copy your edits "
+                "there, or add ':ro'"
             )
         return
-    users = _nodes_writing(state, mount, plan.homes)
+    users = slots_writing(state, mount, plan.homes)
     having = [node for node in users if node in imprints]
     if mount.imprint == UNKNOWN and (lacking := _services_at_risk(state, mount, own, hosts, plan.homes)):
         message = (
@@ -402,7 +357,7 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
         otherwise = f"; other hosts start with your copy ({_size(mount)})" if mount.payload else ""
         plan.notes.append(f"{path} already exists on {hosts.named(having)} and will be used as is{otherwise}")
     elif mount.payload:
-        plan.notes.append(f"{path} will be uploaded once ({_size(mount)}), to {mount.source} on the service's host")
+        plan.notes.append(f"{path} will be uploaded ({_size(mount)}), to {mount.source} on the service's host")
     elif mount.imprint != UNKNOWN:
         plan.notes.append(f"{path} starts as an empty directory, at {mount.source} on the service's host")
     writing = {home.node for home in all_copies(state) if mount.source in home.sources}
@@ -439,7 +394,7 @@ def _services_at_risk(
     return [
         name
         for name, service in state.services.items()
-        if _writes(service, mount.beside) and not is_running_there(service)
+        if writes(service, mount.beside) and not is_running_there(service)
     ]
 
 

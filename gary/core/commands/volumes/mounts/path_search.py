@@ -6,7 +6,7 @@ limit. It only says whether a path has contents that the asking node already kno
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, compress, repeat
 from typing import TYPE_CHECKING
@@ -17,14 +17,15 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
 from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
+from gary.core.deployments.volumes.initial_contents import SIZE_MARGIN_BYTES
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.host.host_policy import normalised
-from gary.core.volumes.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
+from gary.core.volumes.path_search import HIDDEN, OTHER, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, service_of
 from gary.protocol import operations as ops
 from gary.spec import Mount, Spec, SpecError, limits
-from gary.spec.host_data import FILE, TREE, relative_path_suffix
+from gary.spec.host_data import FILE, TREE, is_within, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 if TYPE_CHECKING:
@@ -37,8 +38,6 @@ COMPARISON_INTERVAL_S = 60.0
 """Another node may have ``COMPARISONS_MAX`` contents compared at once, and after that one in each interval."""
 SAME = "same"
 """In a reply: the path has the contents that the request expected."""
-OTHER = "other"
-"""In a reply, after ``FILE`` or ``TREE``: the path has contents that the asking node does not know."""
 
 _STRINGS = list_of(text(limits.WORD_MAX))
 _FLAGS = list_of(flag)
@@ -59,6 +58,7 @@ class PathSearchResult:
     - ``lacking``: the hosts that certainly do not have the path.
     - ``used``: the paths in which that removed deployment had data.
     - ``shared``: the results of ``SearchShared`` on all hosts, if the search ``asks_shared``.
+    - ``edited``: for each deployed path that the user has edited, the version on each of its hosts (``edits.Seen``).
     """
 
     imprints: dict[str, dict[NodeId, str]] = field(default_factory=dict)
@@ -67,6 +67,7 @@ class PathSearchResult:
     lacking: dict[str, set[NodeId]] = field(default_factory=dict)
     used: set[str] = field(default_factory=set)
     shared: dict[str, set[str]] = field(default_factory=dict)
+    edited: Mapping[str, Mapping[NodeId, str | None]] = field(default_factory=dict)
 
 
 async def search_paths(
@@ -92,6 +93,9 @@ async def search_paths(
     ]
     arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
     arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
+    written = {normalised(mount.source) for mount in writable_relative_mounts(spec).values()}
+    inner = (path for path in written if any(path != other and is_within(path, other) for other in written))
+    arguments["inner"] = sorted(salted_hash(salt, path) for path in inner)
     found = PathSearchResult()
     for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
         if isinstance(reply, CommandError):
@@ -133,7 +137,7 @@ def _read_bytes_max(mount: Mount) -> int:
     """
     if mount.imprint.startswith(FILE):
         return limits.BYTES_MAX
-    return 0 if mount.payload is None else _rounded_up(mount.payload.size_bytes + 1)
+    return 0 if mount.payload is None else _rounded_up(max(mount.payload.size_bytes + 1, SIZE_MARGIN_BYTES))
 
 
 def _rounded_up(size_bytes: int) -> int:
@@ -161,7 +165,7 @@ class Searches:
         with rejecting_invalid_arguments():
             id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
             asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
-            expected = _STRINGS(given.get("expected"), "expected")
+            expected, inner = _STRINGS(given.get("expected"), "expected"), _STRINGS(given.get("inner", []), "inner")
         # An exact limit would let the node measure the size of a file.
         sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
         homes = _homes_of_removed(here, id)
@@ -170,13 +174,15 @@ class Searches:
             step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
         }
         shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
-        imprints = await here.tasks.io(Search(salt, sought, policy))
+        imprints = await here.tasks.io(Search(salt, sought, policy, frozenset(inner)))
         asker, guesses = command.asker or here.node, chain(expected, repeat(""))
         found = list(zip(sought, imprints, guesses, strict=False))
         self._count_comparisons(here, asker, sum(_is_hash(imprint) for _, imprint, guess in found if guess))
-        versions = _deployed_versions(here, id, asker, salt)
+        known = _deployed_versions(here, id, asker)
+        if _is_removed(here, id):
+            known.update(imprint for imprint in imprints if here.data_uses.was_uploaded(id, imprint))
         return {
-            "imprints": [_told(imprint, salt, guess, versions.get(path.trail, ())) for path, imprint, guess in found],
+            "imprints": [_told(imprint, salt, guess, known) for _, imprint, guess in found],
             "lacking": [not imprint for imprint in imprints],
             "former": [remembered.get(tail, "") for tail in tails],
             "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
@@ -206,15 +212,16 @@ def _told(imprint: str, salt: str, expected: str, known: Collection[str]) -> str
     return (FILE if imprint.startswith(FILE) else TREE) + OTHER
 
 
-def _deployed_versions(
-    here: CommandedNode, id: DeploymentId, asker: NodeId, salt: str
-) -> dict[tuple[str, ...], tuple[str, ...]]:
-    """Return, by the trail of each mount, the content hashes that ``asker`` can read in the deployment's document."""
+def _deployed_versions(here: CommandedNode, id: DeploymentId, asker: NodeId) -> set[str]:
+    """Return the content hashes of uploads that ``asker`` can read in the deployment's document."""
     deployment = here.deployments.get(id)
-    if deployment is None or not is_peer(deployment, asker):
-        return {}
-    mounts = writable_relative_mounts(deployment.state.spec).values()
-    return {trail(salt, normalised(mount.source)): (*mount.replaces, mount.imprint) for mount in mounts}
+    specs = () if deployment is None or not is_peer(deployment, asker) else deployment.state.specs.values()
+    mounts = (mount for spec in specs for mount in writable_relative_mounts(spec).values())
+    return {version for mount in mounts for version in (*mount.replaces, mount.imprint)}
+
+
+def _is_removed(here: CommandedNode, id: DeploymentId) -> bool:
+    return not any(node in here.cluster.alive for node in here.cluster.responsible(id))
 
 
 def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[HomeRecord]:
@@ -222,8 +229,7 @@ def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[HomeRec
 
     This reveals nothing new: the requester would learn the same by deploying that name again.
     """
-    is_deployed = any(node in here.cluster.alive for node in here.cluster.responsible(id))
-    return () if is_deployed else here.retained_data.of(id)
+    return here.retained_data.of(id) if _is_removed(here, id) else ()
 
 
 def index_by_suffix(homes: Sequence[HomeRecord], salt: str) -> dict[str, str]:

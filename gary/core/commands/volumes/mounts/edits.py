@@ -1,0 +1,138 @@
+"""Decides whether a deploy sends the user's edits of a writable relative bind mount. No IO.
+
+A path that still has the contents of an upload has not been written, and gets the new upload. Any other is the
+service's data. The host checks that again before each start (``gary.uploads.edits``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum, auto
+from typing import Final
+
+from gary.core.commands.node_names import listed
+from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.data_mounts import is_replicated_path
+from gary.core.deployments.volumes.initial_contents import is_version, later_versions, version_of
+from gary.core.volumes.path_search import OTHER
+from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
+from gary.model.identity import NodeId
+from gary.spec import Mount, Spec
+from gary.spec.files import shown_path
+from gary.spec.host_data import FILE, UNKNOWN
+
+VERSIONS_MAX: Final = 16
+"""How many earlier versions of a path are remembered. A host whose copy is older treats it as written."""
+TOO_OLD: Final = "too old"
+"""In place of a host's version: its agent cannot look, and applies only the edits of single files."""
+
+Seen = Mapping[NodeId, str | None]
+"""For each host on which a service writes to a path, ``InspectedUpload.version``, or None if it has not answered."""
+
+
+class Obstacle(StrEnum):
+    """Why a host lacks an edit."""
+
+    WRITTEN = auto()
+    CHECKOUT = auto()
+    UNREADABLE = auto()
+    OTHER_TYPE = auto()
+    OLD_AGENT = auto()
+    NOT_RESTARTED = auto()
+
+    def describe(self, hosts: str) -> str:
+        return {
+            Obstacle.WRITTEN: f"it has been written on {hosts}, so it is the service's data",
+            Obstacle.CHECKOUT: f"it was deployed from the checkout on {hosts}, which no other checkout overwrites",
+            Obstacle.UNREADABLE: f"on {hosts} it is a symbolic link, unreadable, or too large to check for writes",
+            Obstacle.OTHER_TYPE: f"one of your copy and that on {hosts} is a file, and the other is a directory",
+            Obstacle.OLD_AGENT: f"Gary on {hosts} is too old to edit a directory; upgrade it, and deploy again",
+            Obstacle.NOT_RESTARTED: f"on {hosts} it is edited when the service next starts",
+        }[self]
+
+
+@dataclass(slots=True)
+class EditPlan:
+    """``kept``: the paths whose edits some host does not get. ``updated``: those whose edits the hosts are to apply."""
+
+    kept: list[str] = field(default_factory=list)
+    updated: list[str] = field(default_factory=list)
+
+
+def edited_mounts(old: Spec | None, spec: Spec) -> list[Mount]:
+    known, mounts = writable_relative_mounts(old), writable_relative_mounts(spec)
+    return [mount for path, mount in mounts.items() if path in known and _is_edited(known[path], mount)]
+
+
+def _is_edited(before: Mount, mount: Mount) -> bool:
+    """Whether the user's copy of a path exists, and differs from its last upload."""
+    return is_version(mount.imprint) and mount.imprint != version_of(before)
+
+
+def uploaded_versions(state: State, mount: Mount) -> tuple[str, ...]:
+    """Return the content hashes that the path of a deployed mount may have without any write, oldest first."""
+    earlier = (*mount.replaces, *sorted(later_versions(state, mount).difference(mount.replaces)))
+    return tuple(filter(is_version, (*earlier, version_of(mount))))
+
+
+def obstacle(state: State, before: Mount, imprint: str, node: NodeId, version: str | None) -> Obstacle | None:
+    """Return why ``node``, which has ``version`` at the path of ``before``, would not get the contents ``imprint``."""
+    is_file = imprint.startswith(FILE)
+    if version == imprint:
+        return None
+    # Replication copies a single file, but takes a directory out of its checkout. What appears there is incomplete.
+    if ORIGINAL_AT + node in before.replaces and not (is_file and is_replicated_path(state, before.source)):
+        return Obstacle.CHECKOUT
+    if version == TOO_OLD:
+        return None if is_file else Obstacle.OLD_AGENT
+    if version and is_version(version):
+        return None if version.startswith(FILE) == is_file else Obstacle.OTHER_TYPE
+    return {OTHER: Obstacle.WRITTEN, UNKNOWN: Obstacle.UNREADABLE}.get(version or "")
+
+
+def choose_version(
+    state: State, before: Mount, mount: Mount, seen: Seen, client: NodeId, name: Callable[[NodeId], str], plan: EditPlan
+) -> tuple[Mount, list[str]]:
+    """Return the last upload of a path or the user's ``mount``, with notes on why. ``client``: the deploy's host."""
+    path, imprint = shown_path(mount.beside), mount.imprint
+    if not _is_edited(before, mount):
+        if imprint == before.imprint and any(map(is_version, before.replaces)):
+            plan.updated.append(mount.beside)  # A write may have come before the last edit.
+        return before, _notes_without_edit(before, mount)
+    versions = uploaded_versions(state, before)
+    blocked = {node: why for node in sorted(seen) if (why := obstacle(state, before, imprint, node, seen[node]))}
+    notes = [
+        f"{path} keeps its contents, because {why.describe(listed([name(n) for n in blocked if blocked[n] is why]))}"
+        for why in sorted(set(blocked.values()))
+    ]
+    plan.kept += [mount.beside] if blocked else []
+    # On such a host, the path may be the user's only copy, or the service may have written it.
+    having = {
+        node
+        for node, version in seen.items()
+        if version == imprint and (imprint not in versions or ORIGINAL_AT + node in before.replaces)
+    }
+    # A container sees an edit in its directory at once, but an editor may have replaced its single file.
+    waiting = seen.keys() - blocked.keys() - (set() if imprint.startswith(FILE) else having)
+    if Obstacle.CHECKOUT in blocked.values() or (seen and not waiting):
+        return before, notes
+    plan.updated.append(mount.beside)
+    unseen = sorted(name(node) for node in waiting if seen[node] in (None, TOO_OLD))
+    proviso = f"; on {listed(unseen)} it is used only if the service has not written there" if unseen else ""
+    if having:
+        versions = (*(() if having == seen.keys() else versions), IN_PLACE + imprint)
+    original = (ORIGINAL_AT + client,) if client in having else ()
+    edited = replace(mount, replaces=(*versions[-VERSIONS_MAX:], *original))
+    return edited, [*notes, f"{path} has changed and will be uploaded{proviso}"]
+
+
+def _notes_without_edit(before: Mount, mount: Mount) -> list[str]:
+    if mount.imprint == UNKNOWN:
+        cause = "your copy is too large or unreadable, so no edit is uploaded"
+    elif version_of(mount) != version_of(before):
+        cause = "it has no files here"
+    else:
+        return []
+    return [f"{shown_path(mount.beside)} keeps its contents, because {cause}"]

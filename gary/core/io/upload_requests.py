@@ -1,0 +1,63 @@
+"""IO requests that compare a writable relative bind mount with its uploads.
+
+Files are listed by percent-encoded name with a short digest (``gary.uploads.content_hashes.portable``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from gary.core.images.io_requests import UploadedPath
+from gary.core.io.base import IoRequest
+from gary.model.identity import DeploymentId
+from gary.spec import Payload
+from gary.volumes.replication.snapshots import Store
+
+INSPECTION_S: Final = 6.0
+COMPARING_FILES_S: Final = 1.5
+"""After this time, the remaining single files count as ``OTHER`` without being read."""
+LISTED_FILES_MAX: Final = 10_000
+LISTED_BYTES_MAX: Final = 200 * 2**20
+"""The edits of a larger path are not named, because each deploy would have to read it again."""
+
+
+@dataclass(frozen=True, slots=True)
+class InspectedUpload:
+    """What a host has at an uploaded path.
+
+    - ``version``: one of the requested content hashes, ``OTHER``, or an empty string if the path is missing. It is
+      ``UNKNOWN`` if the path is a symbolic link or cannot be read in time.
+    - ``identity``: tells the file or directory from all others on any machine.
+    - ``files``: for each requested name that exists, one of its requested digests or ``OTHER``.
+    """
+
+    version: str
+    identity: str = ""
+    files: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class InspectUpload(IoRequest[InspectedUpload]):
+    """Request to find the first of ``versions`` that ``path`` has, in the live data of ``stores`` or else on the host.
+
+    ``files``: the digests with which to compare single files.
+    """
+
+    path: UploadedPath
+    versions: tuple[str, ...]
+    files: Mapping[str, Collection[str]]
+    stores: tuple[Store, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ListUpload(IoRequest[Mapping[str, str]]):
+    """Request to list the files of an archive. It fails if this host lacks the archive, or if that has too many.
+
+    ``inner``: as in ``UploadedPath``.
+    """
+
+    deployment: DeploymentId
+    payload: Payload
+    inner: frozenset[str]
