@@ -544,7 +544,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "replicate": Supported(
             "`true`, or a mapping of [settings](#x-garyreplicate): other hosts keep copies of the service's data. "
-            "`false` overrides the top-level setting. Services that write the same data or share a network namespace "
+            "`false` overrides the top-level setting. Services with data that must run on one host "
             "get the same `replicate` and `partition`, and one of them must have one replica or `share_data`."
         ),
         "group": Supported(
@@ -573,6 +573,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Volumes and bind mounts that the service can do without on another host, each by its source or its path "
             "in the container. They are not [replicated](../operating/replication.md#which-data-is-replicated), "
             "moved or backed up."
+        ),
+        "colocate": Supported(
+            "`false`: the service need not [run on one host](../operating/data.md#services-that-stay-together) with "
+            "those that it could reach through disposable files, the host's ports or its namespaces. Default: `true`."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. `false`: each has "

@@ -11,6 +11,7 @@ from gary.core.commands.deploy import warnings as deploy_warnings
 from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.commands.deploy.data_check import check_data_stays_reachable
 from gary.core.commands.deploy.mount_planning import max_rooms
+from gary.core.commands.deploy.tie_check import tied_services
 from gary.core.commands.networks import network_json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -63,6 +64,8 @@ def plan_change(
     }
     if old is not None:
         planned["replicas_before"] = {service.name: service.replicas for service in old.services}
+    if together := tied_services(spec):
+        planned["together"] = together
     if seeding.needless:
         planned["seeds_needless"] = seeding.needless
     if seeding.edits.kept:
