@@ -49,6 +49,8 @@ def _has_no_section(row: ProblemRow) -> bool:
         ProblemCode.DATA_REPLACED,
         ProblemCode.DATA_LEFT_BEHIND,
         ProblemCode.DATA_IGNORED,
+        ProblemCode.LOOPBACK_PORT_MOVED,
+        ProblemCode.BACKUPS_ELSEWHERE,
         ProblemCode.COPIES_BEHIND,
         ProblemCode.WRITES_OUTSIDE_MOUNTS,
         *DOMAIN_CODES,

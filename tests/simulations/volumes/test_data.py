@@ -9,6 +9,7 @@ import pytest
 
 from gary.model.errors import ErrorCode
 from gary.runtime.memory import Behaviour
+from gary.runtime.other_containers import OtherVolume
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from gary.storage.memory import MemoryStorage
 from simulations.checkers.data_loss import DataLoss
@@ -308,6 +309,7 @@ def test_a_volume_that_only_one_host_has_is_found(seed: int) -> None:
     cluster = cluster_of(6, seed)
     for host in cluster.hosts[:-1]:
         host.engine.behave("ledger", Behaviour(refusal="there is no such volume"))
+    cluster.hosts[-1].projects.volumes.append(OtherVolume("ledger", is_empty=True))
     external = Mount(MountType.VOLUME, "", "/data", external_name="ledger")
     cluster.deploy(cluster.hosts[0], app(1, mounts=(external,), partition=Partition.HOLD, image="ledger"))
     assert cluster.run_until(lambda: runs(cluster, 1, cluster.hosts[-1:]), 600.0)

@@ -84,6 +84,11 @@ def with_new_directories(
             plan.notes.append(f"{presence.path} will be created on any host that lacks it, because it is excluded")
         elif presence.having and not is_old and is_replicated_path(coming, presence.path):
             plan.notes.append(f"{presence.path} exists on {hosts.named(presence.having)}; other hosts use a copy")
+        elif presence.having and not is_old and all(each.mode is Mode.REPLICATED for each in presence.services):
+            having = hosts.named(presence.having)
+            plan.notes.append(
+                f"{presence.path} exists on {having} and may contain data, so {presence.users} runs there"
+            )
         elif obstacle := _obstacle(presence, hosts, is_old=is_old, is_asked=presence.path in asked):
             _report_obstacle(state, presence, obstacle, hosts, plan)
             new += [] if is_old or presence.having else [NewDirectory(presence.path)]
