@@ -18,6 +18,7 @@ from gary.spec import SpecError
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import with_groups
 from gary.spec.stops import started
+from gary.spec.tie_faults import tie_faults
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
@@ -32,7 +33,8 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
         spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
-    for fault in divided_data_faults(spec, started(state.spec, state.services), stored_data(state)):
+    before = started(state.spec, state.services)
+    for fault in (*divided_data_faults(spec, before, stored_data(state)), *tie_faults(spec, before)):
         raise CommandError(
             ErrorCode.REFUSED, f"cannot scale {state.name}: {fault.reason}", f"{fault.hint}; then deploy"
         )

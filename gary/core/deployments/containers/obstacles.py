@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
 from gary.core.access.trust.hold_texts import ON_HOLD
-from gary.core.deployments.containers.dependencies import awaited_before_start, awaited_stop
+from gary.core.deployments.containers.dependencies import awaited_before_start, awaited_filler, awaited_stop
 from gary.core.deployments.containers.launch_facts import LaunchFacts
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.volumes.data_moves import awaits_switch
@@ -128,6 +128,11 @@ def _unchecked_addresses(facts: LaunchFacts) -> str:
     return waiting_for("a check of the host's addresses") if facts.has_unchecked_address else ""
 
 
+def _awaited_here(facts: LaunchFacts) -> str:
+    state, containers = facts.state, facts.containers
+    return awaited_filler(state, facts.own, containers) or awaited_stop(state, facts.slot, containers)
+
+
 def _expelled(facts: LaunchFacts) -> str:
     return "the node was expelled from the cluster" if facts.is_expelled else ""
 
@@ -164,7 +169,7 @@ RULES = (
     Rule(ObstacleCode.UNCONFIRMED, Purpose.SLOT, _unconfirmed),
     Rule(ObstacleCode.TAKE_OVER, Purpose.START, _take_over),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_before_start(f.state, f.view, f.own)),
-    Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_stop(f.state, f.slot, f.containers)),
+    Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, _awaited_here),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: f.returning_dependency),
     Rule(ObstacleCode.NETWORK, Purpose.UPDATE, lambda f: f.lack_of_address),
     Rule(ObstacleCode.CONTENT, Purpose.UPDATE, _unchecked_addresses),

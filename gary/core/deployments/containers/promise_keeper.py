@@ -41,8 +41,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
-    is_apart_from_its_address,
-    is_separated_from_its_data,
+    is_apart,
     is_wanted,
     live_promises,
     reason_not_to_start,
@@ -221,10 +220,7 @@ class PromiseKeeper:
             stated = replace(stated, yielding=False)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
-        is_apart = is_separated_from_its_data(state, view, promise) or (
-            bool(state.address_users) and is_apart_from_its_address(state, view, promise)
-        )
-        if is_apart or self._handover.must_yield(state, promise.slot):
+        if is_apart(state, view, promise) or self._handover.must_yield(state, promise.slot):
             return replace(stated, yielding=True)
         return replace(stated, instead_of=replaced_nodes(state, view, stated))
 

@@ -429,14 +429,14 @@ class State:
     def has_completed(self, slot: Slot, node: NodeId) -> bool:
         """Whether the slot's job has already completed with the current configuration, so ``node`` need not run it.
 
-        A job that writes data counts as completed only on the node that has the data.
+        A job that writes data or fills a volume counts as completed only on the node that has the result.
         """
         status = self.exits.last.get(slot)
         if (
             status is None
             or self.effective is None
             or status.reason
-            or (self.data.has_data(slot) and status.node != node)
+            or (self.data.is_result_local(slot) and status.node != node)
         ):
             return False
         ran = self.promise(status.node, slot)

@@ -241,4 +241,6 @@ class SlotHandovers:
         node = self._node.node
         if stays_on(state, node, slot):
             return True
-        return places(state, view, slot) == {node} or (slot in self._written and not is_abandoned(state, node, slot))
+        if (allowed := places(state, view, slot)) and node not in allowed and slot not in self.anonymous:
+            return False  # It follows the slots that it is tied to, and its volumes are disposable.
+        return allowed == {node} or (slot in self._written and not is_abandoned(state, node, slot))

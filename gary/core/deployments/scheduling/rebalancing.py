@@ -160,9 +160,15 @@ def _movable_groups(state: State, view: ClusterView, violated: Collection[Slot])
             continue
         group = (slot, *slots_on_same_host(state, slot))
         seen.update(group)
+        # A job that has completed follows the others.
+        group = tuple(each for each in group if not _has_completed(state, view, each)) or group
         nodes = {_settled_node(state, view, each, must_serve=not any(s in violated for s in group)) for each in group}
         if len(nodes) == 1 and "" not in nodes:
             yield group
+
+
+def _has_completed(state: State, view: ClusterView, slot: Slot) -> bool:
+    return any(state.has_completed(slot, promise.node) for promise in live_promises(state, view, slot))
 
 
 def _settled_node(state: State, view: ClusterView, slot: Slot, *, must_serve: bool) -> NodeId:

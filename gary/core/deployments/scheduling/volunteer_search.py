@@ -52,6 +52,7 @@ from gary.core.deployments.scheduling.placement import (
     Vacancy,
     choose_witnesses,
     distribute,
+    is_suitable,
     refusal,
     requirement,
     sample,
@@ -62,7 +63,7 @@ from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
 from gary.core.deployments.scheduling.zones import SEARCH_INTERVAL_S, STEADY_S, ZoneSearch
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import stored_data
-from gary.core.deployments.volumes.home_nodes import group_of, home_of, places, uses_data
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, places, slots_on_same_host, uses_data
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
 from gary.core.nodes.inventory import FRESH_S
@@ -460,6 +461,8 @@ class Recruitment:
         is_last_resort = slot in self._last_resort
         # A node on which the slot has once failed is better than none.
         barred = frozenset() if is_last_resort and not yielding else state.failed_at(slot).union(yielding)
+        followers = slots_on_same_host(state, slot) if yielding else ()
+        barred = barred.union(*map(state.failed_at, followers))  # Or two slots could chase each other for ever.
         where = places(state, view, slot)
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
         if not (lacking or where or is_last_resort) and service.name in state.network.connected_services:
@@ -467,6 +470,10 @@ class Recruitment:
             without = self._node.networks.lacking(known)
             lacking = without if len(without) < len(known) else ()  # There, it would not reach the other services.
         objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
+        for name in sorted({*map(service_of, followers)}) if not where else ():
+            for room in self._resources(view.alive):
+                if not is_suitable(state.services[name], room, is_running_there=False):
+                    objections.setdefault(room.node, f"the node cannot run {name}, which needs the same host")
         for node in () if where else view.faults:
             if fault := fault_objection(view, node, service, assignment.holder, is_last_resort=is_last_resort):
                 objections[node] = fault
