@@ -63,9 +63,18 @@ class TakeOverFields(TypedDict):
     containers: list[ComposeContainer]
 
 
+class TiedServices(TypedDict):
+    """Services that run on one host, and a sentence for each tie between them."""
+
+    services: list[str]
+    reasons: list[str]
+
+
 class DeployDetails(TypedDict, total=False):
     """The fields of a ``DeployReply`` that depend on the command."""
 
+    # If services must run on one host
+    together: list[TiedServices]
     # In a rollback
     to_generation: int
     from_stamp: str
