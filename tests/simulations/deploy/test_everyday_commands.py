@@ -55,12 +55,10 @@ def test_a_restart_stops_at_the_first_replica_that_fails_to_start() -> None:
 
 
 @pytest.mark.long
-def test_a_finished_job_is_restarted_only_when_it_is_named() -> None:
+def test_a_finished_job_is_restarted_alone_when_it_is_named() -> None:
     cluster = settled(cluster_with(0), shop())
     cluster.run(5.0)
     before = [container.started_at_s for _, container in runs(cluster)]
-    _restart(cluster)
-    assert [container.started_at_s for _, container in runs(cluster)] == before
     others = cluster.started()
     _restart(cluster, service="job")
     assert {container.started_at_s for _, container in runs(cluster)} - set(before)

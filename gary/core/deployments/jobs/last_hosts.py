@@ -16,6 +16,7 @@ from typing import Final
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.run_records import RunRecord, Tenure
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.data_places import is_abandoned
 from gary.core.deployments.volumes.home_nodes import reserved_for, uses_data
 from gary.model.identity import NodeId, Slot
 from gary.spec import Mode, Partition, Service
@@ -80,5 +81,5 @@ def doubt(state: State, view: ClusterView, slot: Slot, is_reached: Callable[[Nod
 
 def _may_run_apart(state: State, view: ClusterView, last: RunRecord) -> bool:
     """Whether the last host is out of reach, and no operator has said that it is gone."""
-    is_given_up = last.node not in state.holders or last.node in view.left or (last.node, last.slot) in state.releases
+    is_given_up = last.node not in state.holders or last.node in view.left or is_abandoned(state, last.node, last.slot)
     return last.node not in view.alive and not is_given_up

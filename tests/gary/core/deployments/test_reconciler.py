@@ -318,7 +318,7 @@ def test_a_container_that_recovers_before_its_restart_is_due_is_left_alone() -> 
     want = {SLOT: Wanted(service(), "f1")}
     assert operations(want, frozenset(), by_slot([unhealthy]), {SLOT: restart_state}, frozenset(), 60.5) == []
     assert operations(want, frozenset(), by_slot([unhealthy]), {SLOT: restart_state}, frozenset(), 61.0) == [
-        Stop(unhealthy)
+        Stop(unhealthy, keeps=True)
     ]
     healthy = replace(unhealthy, health=Health.HEALTHY)
     again = observe(restart_state, healthy, ANY, 61.0)
