@@ -26,6 +26,7 @@ from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import key_of
 from tests.docs_tour import with_block
+from tests.engines.differential import differences
 from tests.routes import ROUTES
 
 REPOSITORY = Path(__file__).parents[1]
@@ -128,6 +129,12 @@ def example_run() -> str:
 
 
 BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
+    "differences.md": (
+        ("containers", lambda: differences.as_markdown(differences.CONTAINERS)),
+        ("hosts", lambda: differences.as_markdown(differences.HOSTS)),
+        ("networks", lambda: differences.as_markdown(differences.NETWORKS)),
+        ("swarm", lambda: differences.as_markdown(differences.SWARM)),
+    ),
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),
     "operating/simulating.md": (("run", example_run), ("faults", faults)),

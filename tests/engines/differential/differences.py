@@ -1,0 +1,278 @@
+"""The one table of Gary's differences from Compose and Swarm. ``make docs`` writes it to ``docs/differences.md``.
+
+A row without ``excuses`` is a difference that no generated file shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from tests.engines.differential import excuses
+from tests.engines.differential.comparison import Mismatch
+
+
+@dataclass(frozen=True)
+class Row:
+    subject: str
+    in_gary: str
+    reason: str = ""
+    excuses: tuple[Callable[[Mismatch], bool], ...] = ()
+
+
+CONTAINERS = (
+    Row(
+        "`restart`",
+        "Without a policy, a container that crashes starts again, as with `on-failure`. A `restart_policy` without "
+        "`condition` means `any`, and its `delay` and `window` apply.",
+        "A crash should not need an operator. Compose ignores these keys of the specification.",
+    ),
+    Row(
+        "reboots",
+        'The servers that were running start again, in the order of `depends_on`, unless they have `restart: "no"`. '
+        "A replica without data may start on another host.",
+        "A cluster replaces the containers of a host that is down.",
+        excuses=(excuses.start_after_a_boot,),
+    ),
+    Row(
+        "moved replicas",
+        "After a drain, a move or a failover, a replica has a new container, without the old one's logs and files "
+        "outside its volumes. A job that fills a disposable volume [runs "
+        "again](operating/data.md#services-that-stay-together) on the new host.",
+        "A container cannot change hosts.",
+        excuses=(excuses.moved_replica, excuses.refilled_volume),
+    ),
+    Row(
+        "finished programs",
+        "`gary deploy` and `gary scale` do not run an unchanged program again once it [has "
+        "finished](concepts.md#containers-that-exit).",
+        "A deploy is safe to repeat.",
+        excuses=(excuses.finished_program,),
+    ),
+    Row(
+        "`healthcheck`",
+        "An unhealthy container [is restarted](concepts.md#restarts-and-health-checks), unless it has `restart: "
+        '"no"`. With a `test`, `interval`, `timeout` and `retries` default to 30s, 30s and 3 instead of the image\'s '
+        "values. Setting a key to one of these defaults does not replace containers; run `gary restart APP "
+        "--recreate` to apply it.",
+        "An unhealthy replica gets no traffic, so it would stay useless.",
+    ),
+    Row(
+        "`docker stop`",
+        "With `restart: always`, the container [stays "
+        "stopped](operating/containers.md#stop-a-container-with-docker) when only Docker restarts. Without a "
+        "policy, a reboot starts it.",
+        "Gary restarts containers itself, by what a host has promised to run.",
+    ),
+    Row(
+        "`depends_on`",
+        "It also applies to updates, and for up to 60 s after a failover or a boot. A service that fails [while a "
+        "dependency is down](operating/containers.md#when-a-dependency-is-down) starts again, even with `restart: "
+        '"no"`.',
+        "A dependency can be lost with its host.",
+    ),
+    Row(
+        "`pre_start`",
+        "A hook is a [job](concepts.md#jobs). While it runs, the old version of a service without data keeps "
+        "running. A hook does not see the service's `tmpfs` or its image's volumes, and the service cannot list "
+        "anonymous volumes. `gary start` after `docker stop` runs no hook.",
+        "An update needs no downtime, so the new container does not exist yet.",
+    ),
+    Row(
+        "`post_start`, `pre_stop`",
+        "`post_start` also runs after a crash or a reboot. If it fails or takes over two minutes, the container is "
+        "killed and started again. `pre_stop` runs within `stop_grace_period`, and the container stops even if it "
+        "fails.",
+        "A failover or a drain cannot wait for a user.",
+    ),
+    Row(
+        "`pull_policy`",
+        "By default each deploy [resolves the tag again](operating/images.md), and all replicas run that image.",
+        "Hosts may have different images under one tag.",
+    ),
+    Row(
+        "`build`",
+        "Each deploy builds the image, like `up --build`. If `image` is also set, Gary does not try the registry "
+        "first, unless `pull_policy` is `always`.",
+        "A deploy should not ship an old build.",
+    ),
+    Row("labels", "Containers lack the `com.docker.compose` labels.", "Compose would take them for its own."),
+)
+
+HOSTS = (
+    Row(
+        "placement",
+        "Services that share files, the host's ports or its namespaces [run on one "
+        "host](operating/data.md#services-that-stay-together). Others may run on different hosts. If all such "
+        "services have several replicas, they are paired by replica number.",
+        "The rest of an application should survive the loss of a host.",
+    ),
+    Row(
+        "volumes",
+        "A service that writes to a local volume [stays on its node](operating/data.md), unless you "
+        "[replicate](operating/replication.md) it. For more than one replica, it needs `share_data`.",
+        "A volume exists on one host.",
+    ),
+    Row(
+        "bind mounts",
+        "`gary deploy` [uploads a relative path](operating/data.md#relative-bind-mounts). An edit arrives with the "
+        "next deploy, which replaces the containers, unless the service has written to that directory. A missing "
+        "absolute path is created [only once](operating/data.md#absolute-paths).",
+        "The hosts have no checkout, and an empty directory would hide lost data.",
+        excuses=(excuses.edited_upload, excuses.edit_in_written_directory),
+    ),
+    Row(
+        "`secrets`, `configs`",
+        "`gary deploy` uploads them, and they are read-only. As in Swarm, `uid`, `gid` and `mode` also apply to a "
+        "`file`, and the default is `0444`, owned by root. A `file` cannot be a directory.",
+        "All replicas must have the same value.",
+        excuses=(excuses.mode_of_secret, excuses.read_only_config),
+    ),
+    Row(
+        "`ports`",
+        "A port is published on the node that runs the replica, and `gary endpoints` lists the addresses. A service "
+        "with only [loopback ports](operating/nodes.md#loopback-ports) starts on the host that got the deploy, and "
+        "leaves it only if that host is lost.",
+        "Each host has its own ports.",
+    ),
+    Row(
+        "Docker's socket",
+        "Traefik and caddy-docker-proxy get a [read-only socket](operating/proxies.md#what-the-proxy-sees) that "
+        "lists the healthy containers of their networks on all hosts, with only their routing labels. Other "
+        "programs see the containers of their own host.",
+        "An engine knows only one host.",
+    ),
+)
+
+NETWORKS = (
+    Row(
+        "service names",
+        "A name resolves to one virtual IP address, with a TTL of 1 s instead of 600 s. `endpoint_mode: dnsrr` "
+        "returns the replicas' addresses.",
+        "Replicas move, and many clients cache an address forever.",
+    ),
+    Row(
+        "health",
+        "Only healthy replicas get traffic, [unless there are none](operating/networks.md#dns-names).",
+        "Updates and failures should not cause client errors.",
+    ),
+    Row(
+        "`container_name`",
+        "It is only a DNS name. Gary names the container in the engine.",
+        "During an update, the new container exists beside the old one.",
+    ),
+    Row(
+        "`ipv4_address`",
+        "It sets the virtual address. The containers connect from their own addresses.",
+        "Each host routes its own part of the subnet.",
+    ),
+    Row(
+        "`docker network disconnect`",
+        "Gary connects the container again within seconds.",
+        "A replica without its network would still get traffic.",
+    ),
+    Row("further names", "`tasks.db`, `db.1` and `shop_db` also resolve.", "Files written for Swarm use these names."),
+    Row(
+        "name clashes",
+        "A service of the same application always takes precedence. Docker uses the network whose name sorts first.",
+        "`db` must never resolve to another application's database.",
+    ),
+    Row(
+        "default hostname",
+        "It is the container's name in the engine instead of its ID. A reverse lookup on the same host also "
+        "returns that name. A slot with data [keeps its hostname](operating/networks.md) when its container is "
+        "replaced.",
+        "Other hosts can know the name before the container exists, and some databases store it.",
+        excuses=(excuses.default_hostname,),
+    ),
+    Row(
+        "external names",
+        "`dns: 127.0.0.1` means the host. Queries for other IPv4 `dns` servers are sent from the container, and "
+        "without `dns` from the host. Gary tries the next server after 2.6 s, and gives up after 3.9 s. An "
+        "internal network gets NXDOMAIN instead of SERVFAIL. TXT and SRV queries for a service are not forwarded.",
+        "Docker's resolver waits 4 s for Gary's, and private names should not leak.",
+    ),
+    Row(
+        "own name",
+        "When a container resolves its own service, it gets its own address first, then up to 15 other replicas. "
+        "`HOSTNAME.DOMAINNAME` also resolves.",
+        "A server can bind to the first address.",
+    ),
+    Row(
+        "DNS limits",
+        "A container can send 5,000 UDP queries per second. `resolv.conf` has the extra search domain `gary.internal`.",
+        "Containers share one DNS server. With `ndots` set, Docker does not forward short names.",
+    ),
+    Row(
+        "client addresses",
+        "A server sees the address of Gary's router if the client uses an ingress port. `mode: host` ports and "
+        "connections [between containers](internals/networks.md#client-addresses) preserve the client's address.",
+        "The reply has to return through the router.",
+    ),
+    Row("broadcast and multicast", "They reach only containers on the same host.", "Traffic between hosts is routed."),
+    Row(
+        "MTU",
+        "It is 1,420 bytes. Larger datagrams are fragmented, unless the sender forbids that.",
+        "The tunnel adds 80 bytes.",
+    ),
+    Row(
+        "ingress ports",
+        "They cannot have a `host_ip`. The service needs a network that is not internal.",
+        "Several hosts serve the port, through Gary's router.",
+    ),
+    Row(
+        "IPv6",
+        "Containers have only IPv4 addresses, and `enable_ipv6: true` is refused. Published ports accept IPv6 clients.",
+        "Gary allocates only IPv4 subnets to hosts.",
+    ),
+    Row(
+        "`DOCKER-USER`",
+        "Rules for a container's address or bridge [do not match ingress "
+        "traffic](operating/firewalls.md#with-docker-user).",
+        "The replica is chosen later, and may be on another host.",
+    ),
+)
+
+SWARM = (
+    Row(
+        "managers and workers",
+        "Every node can deploy, so [root on one host is root on the others](operating/access.md#who-has-root) by "
+        "default. Every node matches any `node.role` constraint.",
+    ),
+    Row(
+        "`ports`",
+        "The default is `mode: host`. With `mode: ingress`, the port is open on the application's "
+        "[members](concepts.md#terms) instead of on all nodes.",
+    ),
+    Row(
+        "volumes",
+        "A replica does not start on another node with an empty volume, unless you set `x-gary: {partition: heal}`.",
+    ),
+    Row(
+        "`order: start-first`",
+        "The new container starts on the same node. [Some services](operating/updates.md) must stop first, such "
+        "as those with a fixed host port or with data.",
+    ),
+    Row("templates", "Placeholders such as `{{.Node.Hostname}}` are expanded only in `hostname`."),
+    Row("keys that Swarm ignores", "Gary applies `depends_on`, `privileged`, `devices`, `network_mode` and others."),
+    Row(
+        "scheduled jobs",
+        "Compose and Swarm ignore [`x-gary.schedule`](operating/schedules.md), and start the service at once.",
+        excuses=(excuses.scheduled_job,),
+    ),
+    Row("GPUs", "Gary requests GPUs from the engine but does not reserve them, so two services may get the same GPU."),
+)
+
+ROWS = (*CONTAINERS, *HOSTS, *NETWORKS, *SWARM)
+
+
+def row_for(mismatch: Mismatch) -> Row | None:
+    """Return the row that excuses a mismatch, if there is one."""
+    return next((row for row in ROWS if any(each(mismatch) for each in row.excuses)), None)
+
+
+def as_markdown(rows: Sequence[Row]) -> str:
+    """Return a part of the table. It has a column for reasons if its rows have them."""
+    columns = 3 if any(row.reason for row in rows) else 2
+    lines = [("Subject", "In Gary", "Reason"), ("---",) * 3, *((row.subject, row.in_gary, row.reason) for row in rows)]
+    return "".join(f"| {' | '.join(cells[:columns])} |\n" for cells in lines)
