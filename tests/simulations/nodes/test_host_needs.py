@@ -9,6 +9,7 @@ import pytest
 from gary.runtime.other_containers import OtherVolume
 from gary.spec import Device, Mode, Mount, MountType, Partition, Port, Service, Spec
 from gary.spec.host_data import EMPTY
+from tests.simulations.backups.test_backups import DB, Site, shop
 from tests.simulations.replicated import VOLUME, Replicated, database, snapshots
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import Safely, app, cluster_of, growth, is_whole, replace_with_release, settled
@@ -177,3 +178,16 @@ def test_a_scale_is_refused_if_the_next_replica_would_find_no_directory_for_its_
     cluster.run(3.0)
     cluster.answer(first, "scale", {"app": "shop", "services": {"web": 2}})
     assert cluster.run_until(lambda: cluster.running() == {"web/1": [first.name], "web/2": [third.name]}, 10.0)
+
+
+def test_a_restore_needs_no_host_to_have_the_directory_that_it_brings():
+    cluster, path = cluster_of(3, 1), "/srv/data"
+    home = cluster.hosts[0]
+    home.files.own[path] = EMPTY
+    give(cluster, path, home)
+    it = Site(shop(replace(DB, mounts=(Mount(MountType.BIND, path, "/data"),))), cluster=cluster)
+    it.backup()
+    cluster.kill(home)
+    cluster.run(30.0)
+    it.restore(it.member)
+    it.until(it.is_restored)

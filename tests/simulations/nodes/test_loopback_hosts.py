@@ -156,3 +156,18 @@ def test_an_upgrade_moves_nothing_and_then_keeps_it_where_it_runs():
             started, host_before = started_on(settled(cluster, LOCAL)), host_of(cluster)
     assert "may use 127.0.0.1:8080" in run_gary(cluster, host_before, "drain")[1]
     assert started == set()
+
+
+@pytest.mark.parametrize("old", [0, 2])
+def test_beside_a_node_of_the_previous_release_it_comes_to_rest_after_a_failover(old):
+    cluster = cluster_of(4, 1)
+    replace_with_release(cluster, cluster.hosts[old], "0.17.0")
+    cluster.run(5.0)
+    host = host_of(settled(cluster, LOCAL, cluster.hosts[1]))
+    cluster.kill(host)
+    cluster.run(40.0)
+    cluster.start(host)
+    cluster.run(60.0)
+    started = started_on(cluster)
+    cluster.run(120.0)
+    assert (started, host_of(cluster) is host or MOVED in codes(cluster, host)) == (set(), True)

@@ -26,6 +26,7 @@ from gary.core.deployments.scheduling.assignment import (
     reason_to_withdraw,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.loopback_hosts import only_host, why_it_stays
 from gary.core.deployments.scheduling.memory_needs import is_added, measured_bytes, slot_requirement
 from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal
 from gary.core.host.resources import AvailableResources
@@ -80,6 +81,8 @@ class SlotAdmission:
             return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
         if assignment.places and self._node.node not in assignment.places:
             return DATA_ELSEWHERE, room
+        if not assignment.places and (host := only_host(state, view, slot)) and host.node != self._node.node:
+            return why_it_stays(state, host), room
         if objection := self._renumbering.answer(sender, state, view, assignment, service, now):
             return objection, room
         limit = per_node_max(service)

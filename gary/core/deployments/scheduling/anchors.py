@@ -63,7 +63,7 @@ class Anchors:
         for slot, addresses in used.items():
             if lack := here.inventory.lack(here.node, sorted(addresses)):
                 cause = f"{service_of(slot)} publishes a port on {lack.name}, and the host does not have that address"
-                fix = "give the address to a host, or change it in the Compose file"
+                fix = "add the address again, or change it in the Compose file"
                 yield DataFinding(here.node, slot, ProblemCode.ADDRESS_MISSING, lack.name, cause, fix)
 
     def _missing_backups(self, state: State, needs: Sequence[Need], wake_up: WakeUp) -> Iterator[DataFinding]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from gary.core.deployments.backups.backup_history import backup_of, last_record
+from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.missing_mount_directories import creatable
@@ -20,13 +21,14 @@ from gary.spec.repositories import Backend, backend_of
 
 def needs_of(state: State, slots: Sequence[Slot]) -> list[Need]:
     """Return the sorted needs of ``slots`` on a new host. Those exclude what Gary creates or brings along."""
-    if not state.has_host_needs:
+    if not state.has_host_needs or state.drill:  # A drill has chosen its host, and gets copies of its data.
         return []
+    restoring = unfinished(state)
     together, needs, provided = _together(state, slots), set[Need](), set[str]()
     for slot, service in together.items():
         needs |= host_needs(service)
         provided.update(path for path, _ in creatable(state, "", slot, service))
-        if service.replicate is not None or home_of(state, slot):
+        if service.replicate is not None or home_of(state, slot) or slot in restoring:
             provided.update(host_path_of(mount) or source_of(mount) for mount in written_data(service))
     return sorted(need for need in needs if not any(is_within(need.name, outer) for outer in provided))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.documents.state import State
@@ -32,7 +33,9 @@ class ProblemLog:
         may_wait = may_wait or any(slot not in state.active_promises for slot in slots)
         is_full = any(map(state.network.allocation.is_full, state.network.own))
         may_wait = may_wait or is_full or any(full_network_in(promise.reason) for promise in state.promises)
-        may_wait = may_wait or bool(state.loopback_records and any(displaced(state, state.promises)))
+        may_wait = may_wait or bool(
+            state.loopback_records and any(displaced(state, chain(*state.active_promises.values())))
+        )
         if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings):
             return
         from gary.core.deployments.status.problems import problems
