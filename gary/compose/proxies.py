@@ -68,8 +68,8 @@ def _served(
         joined = _networks(next((each for each in services if each.name == service.network_of), service))
         sites = sites or [each for each in others if not joined.isdisjoint(_networks(each))]
         is_shared = any(networks[name].external_name for name in joined & networks.keys())
-        is_everywhere = proxy.uses_swarm or any(each.mode is Mode.GLOBAL for each in (service, *proxy.relays))
-        if is_shared or is_everywhere or _network_mode(entry) in ("host", "bridge") or not sites:
+        is_spread = any(each.mode is Mode.GLOBAL or each.replicas > 1 for each in (service, *proxy.relays))
+        if is_shared or is_spread or proxy.uses_swarm or _network_mode(entry) in ("host", "bridge") or not sites:
             reason = f"the proxy would see only the sites on its own node, because {obstacle.cause}"
             problems.add_conflict(entry.place, reason, f"{obstacle.fix}; or {_KEEP_ENGINE}")
     relays = [each for each in proxy.relays if each in others]

@@ -10,8 +10,8 @@ import pytest
 from tests.engines.applications import SLEEP
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
-from tests.engines.https import load_nginx
-from tests.engines.networked import DEPLOY_TIMEOUT_S, service
+from tests.engines.https import connect, load_nginx
+from tests.engines.networked import service
 from tests.engines.requirement import proxy_tools
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
@@ -28,11 +28,13 @@ def site(name: str) -> dict[str, Any]:
 
 
 def serves(hosts: Cluster, proxy: Host, *names: str) -> None:
-    def has_all() -> bool:
-        fetch = "busybox wget -qO- -T 2 http://127.0.0.1:8000/{} || true"
-        return all(f"# {name} " in proxy.machine.run(["sh", "-c", fetch.format(name)]) for name in names)
+    def page(name: str) -> bytes:
+        with connect(hosts.hosts[3], proxy.ip, 8000, 5.0) as connection, connection.makefile("rb") as answer:
+            connection.sendall(f"GET /{name} HTTP/1.0\r\nHost: test\r\n\r\n".encode())
+            return answer.read()
 
-    hosts.eventually(has_all, DEPLOY_TIMEOUT_S, f"the proxy serves {names}")
+    for name in names:
+        hosts.eventually(lambda name=name: f"# {name} ".encode() in page(name), 30.0, f"the proxy serves {name}")
 
 
 def test_traefik_sees_its_sites_through_a_socket_proxy_and_from_the_hosts_network(

@@ -137,6 +137,7 @@ def test_a_socket_proxy_in_traefiks_own_configuration_stays_on_its_host_with_the
     [
         (NGINX | SHARED, "serve only Traefik"),
         (NGINX | GLOBAL, "serve only Traefik"),
+        (NGINX | {"deploy": {"replicas": 2}}, "serve only Traefik"),
         (TRAEFIK | {"network_mode": "host"}, "in no private network"),
         (TRAEFIK | {"network_mode": "bridge"}, "in no private network"),
         (TRAEFIK | SHARED | {"volumes": ["/var/run:/var/run"]}, "mounts more than"),
