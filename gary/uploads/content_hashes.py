@@ -20,6 +20,8 @@ from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
 SIZE_BYTES_MAX = 1 << 30
 FREE_ENTRIES = 20_000
 """Directory entries that do not count toward the size limit. Each additional one counts as a 512-byte tar header."""
+LISTED_FILES_MAX = 10_000
+"""The most files in a ``portable`` listing. The edits of a larger directory are not named."""
 ROOT = "."
 LINK = "-> "
 EMPTY_FILE = hashlib.sha256().hexdigest()

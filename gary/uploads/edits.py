@@ -26,7 +26,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
-from gary.core.images.io_requests import UploadedPath
+from gary.core.io.upload_requests import UploadedPath
 from gary.core.volumes.path_search import OTHER
 from gary.system.filesystem import closing_descriptor, flush
 from gary.uploads.archives import (

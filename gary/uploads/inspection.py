@@ -13,25 +13,25 @@ import os
 import stat
 import tarfile
 import time
-from collections.abc import Collection, Generator, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from itertools import accumulate, islice
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 from gary.core.host.host_policy import Policy
-from gary.core.images.io_requests import UploadedPath
 from gary.core.io.upload_requests import (
     COMPARING_FILES_S,
     INSPECTION_S,
     LISTED_BYTES_MAX,
-    LISTED_FILES_MAX,
     InspectedUpload,
     InspectUpload,
     ListUpload,
+    UploadedPath,
 )
 from gary.core.volumes.path_search import OTHER
+from gary.model.identity import DeploymentId
+from gary.spec import Payload
 from gary.spec.host_data import UNKNOWN
 from gary.system.filesystem import closing_descriptor
 from gary.transfer.errors import TransferFailed
@@ -39,6 +39,7 @@ from gary.uploads.archives import Archive, content_of, entries, open_archive
 from gary.uploads.content_hashes import (
     EMPTY_FILE,
     LINK,
+    LISTED_FILES_MAX,
     ROOT,
     Listing,
     TooLarge,
@@ -51,9 +52,6 @@ from gary.uploads.content_hashes import (
 )
 from gary.uploads.errors import MountError
 from gary.uploads.search import is_declined
-
-if TYPE_CHECKING:
-    from gary.uploads.write_secrets_and_files import HostFiles
 
 
 def inspect_upload(request: InspectUpload, live: Path | None, policy: Policy) -> InspectedUpload:
@@ -71,10 +69,10 @@ def inspect_upload(request: InspectUpload, live: Path | None, policy: Policy) ->
     return InspectedUpload(version, identity_of(path), dict(_compare_files(path, request.files)))
 
 
-def list_upload(files: HostFiles, request: ListUpload) -> dict[str, str]:
+def list_upload(request: ListUpload, open_payload: Callable[[DeploymentId, Payload], Archive]) -> dict[str, str]:
     """Raises ``MountError`` too."""
     try:
-        source = files.open_payload(request.deployment, request.payload)
+        source = open_payload(request.deployment, request.payload)
     except TransferFailed as error:
         raise MountError(str(error)) from error
     with closing(archive_digests(source, request.inner)) as digests:

@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from gary.core.images.io_requests import UploadedPath
+from gary.core.io.upload_requests import UploadedPath
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 from gary.spec.host_data import EMPTY, TREE, has_home, has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH

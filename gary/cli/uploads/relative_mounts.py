@@ -13,11 +13,10 @@ from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.cli.uploads.tar_archives import CannotUpload, Tree, packed, survey
-from gary.core.io.upload_requests import LISTED_FILES_MAX
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
-from gary.uploads.content_hashes import file_digests, hash_of, portable
+from gary.uploads.content_hashes import LISTED_FILES_MAX, file_digests, hash_of, portable
 
 _NAMED_MAX = 3
 

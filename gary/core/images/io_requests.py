@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gary.core.io.base import IoRequest
+from gary.core.io.upload_requests import UploadedPath
 from gary.model.identity import DeploymentId
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service
@@ -129,21 +130,6 @@ class Keep(IoRequest[None]):
 
     needed: Mapping[DeploymentId, tuple[Content, ...] | None]
     left: tuple[tuple[DeploymentId, Image], ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class UploadedPath:
-    """The host path of a writable relative bind mount, and what is needed to compare it with its uploads.
-
-    - ``inner``: the writable mounts inside it, which have uploads of their own. They are relative to ``source``.
-    - ``mount_points``: likewise, where the engine may have created an empty file for another mount.
-    - ``size_bytes_max``: a path with more contents cannot be an upload, and is not read.
-    """
-
-    source: str
-    inner: frozenset[str] = frozenset()
-    mount_points: frozenset[str] = frozenset()
-    size_bytes_max: int = 0
 
 
 @dataclass(frozen=True, slots=True)

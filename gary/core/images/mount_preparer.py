@@ -126,12 +126,12 @@ class MountPreparer:
         absolute = ((path, "/") for path in given_up if path in host_sources(request.service))
         request, new = _with_live_directories(request, (*self._creatable(deployment.local_state, request), *absolute))
         service, state = request.service, deployment.local_state
+        outer = enclosing_mounts(state, here.node, labels.slot, service)
         around = () if only_creates else edited_around(state, service)
         # That runtime rejects mounts with its own error.
-        if not (has_files(service) or new or around) or runtime == RuntimeName.PROCESS:
+        if not (has_files(service) or new or outer or around) or runtime == RuntimeName.PROCESS:
             operate(request)
             return
-        outer = enclosing_mounts(state, here.node, labels.slot, service)
 
         def clear_progress() -> None:
             self._under_way.pop((labels.deployment, labels.slot), None)

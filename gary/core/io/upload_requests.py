@@ -9,7 +9,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from gary.core.images.io_requests import UploadedPath
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId
 from gary.spec import Payload
@@ -18,9 +17,23 @@ from gary.volumes.replication.snapshots import Store
 INSPECTION_S: Final = 6.0
 COMPARING_FILES_S: Final = 1.5
 """After this time, the remaining single files count as ``OTHER`` without being read."""
-LISTED_FILES_MAX: Final = 10_000
 LISTED_BYTES_MAX: Final = 200 * 2**20
 """The edits of a larger path are not named, because each deploy would have to read it again."""
+
+
+@dataclass(frozen=True, slots=True)
+class UploadedPath:
+    """The host path of a writable relative bind mount, and what is needed to compare it with its uploads.
+
+    - ``inner``: the writable mounts inside it, which have uploads of their own. They are relative to ``source``.
+    - ``mount_points``: likewise, where the engine may have created an empty file for another mount.
+    - ``size_bytes_max``: a path with more contents cannot be an upload, and is not read.
+    """
+
+    source: str
+    inner: frozenset[str] = frozenset()
+    mount_points: frozenset[str] = frozenset()
+    size_bytes_max: int = 0
 
 
 @dataclass(frozen=True, slots=True)

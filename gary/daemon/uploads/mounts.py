@@ -128,7 +128,7 @@ class Files:
         from gary.uploads.inspection import list_upload
 
         async with self._search_lock:
-            return await asyncio.to_thread(list_upload, self._host, request)
+            return await asyncio.to_thread(list_upload, request, self._host.open_payload)
 
     @_handler
     async def keep(self, request: KeepFiles) -> None:

@@ -40,6 +40,7 @@ def write_project(directory: Path, absolute: Path) -> None:
     }
     file["services"]["db"] = application(1, constraints=("node.hostname == h3",))["services"]["web"] | {
         "user": "999",
+        "x-gary": {"colocate": False},
         "configs": ["motd"],
         "volumes": ["./data:/data", "./new:/new", f"{absolute}:/notes"],
     }

@@ -18,8 +18,7 @@ from hypothesis import strategies as st
 
 from gary.cli.uploads.tar_archives import packed, survey
 from gary.core.host.host_policy import Policy
-from gary.core.images.io_requests import UploadedPath
-from gary.core.io.upload_requests import InspectUpload
+from gary.core.io.upload_requests import InspectUpload, UploadedPath
 from gary.core.volumes.path_search import OTHER
 from gary.spec.host_data import UNKNOWN
 from gary.uploads import edits

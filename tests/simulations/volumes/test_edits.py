@@ -82,12 +82,15 @@ def test_each_replicas_host_decides_for_itself() -> None:
     assert [home(cluster, slot).files.own[DATA] for slot in ("web/1", "web/2")] == ["tree:written", "tree:2"]
 
 
-def test_a_reader_of_a_part_restarts_on_the_edited_files_before_the_writer() -> None:
+def test_a_reader_of_a_part_that_starts_before_the_writer_gets_the_newest_files() -> None:
     def spec(version: str) -> Spec:
         reader = Service("reader", image="img", mounts=(replace(beside("", "data/conf"), read_only=True),))
         return Spec("shop", (reader, *shop(beside(version), depends_on=(Dependency("reader"),)).services))
 
     cluster = cluster_with_data()
+    cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec("tree:1"))})
+    assert cluster.run_until(lambda: "reader/1" in cluster.running(), 30.0, 0.05)
+    assert (on_disks(cluster), list(cluster.running())) == ([{DATA: "tree:1"}], ["reader/1"])
     deploy(cluster, spec("tree:1"))
     host, before = home(cluster), containers(cluster)
     cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec("tree:2"))})
@@ -177,7 +180,8 @@ def test_a_directory_on_an_older_host_is_edited_only_after_its_upgrade() -> None
     there = (Constraint("node.hostname", True, old.name),)
     deploy(cluster, shop(beside("tree:1"), constraints=there), at=1)
     before = containers(cluster)
-    assert "too old to edit a directory" in str(deploy(cluster, shop(beside("tree:2"), constraints=there))["notes"])
+    assert deploy(cluster, shop(beside("tree:2"), constraints=there))["kept_mounts"] == ["data"]
+    assert causes(cluster, "tree:2") == ["old_agent"]
     replace_with_release(cluster, old, "")
     cluster.run(10.0)
     deploy(cluster, shop(beside("tree:1"), constraints=there))

@@ -228,7 +228,7 @@ def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home_
         deploy(cluster, shop(beside(version)))
     answer = deploy(cluster, shop(beside("file:empty", project="/srv/other")), at=3)
     assert on_disks(cluster) == [{DATA: "file:rows"}]
-    assert "deployed from the checkout on n0" in str(answer["notes"])
+    assert answer["kept_mounts"] == ["data"]
     cluster.hosts[0].files.own[DATA] = "file:copied"
     for version in ("file:copied", "file:next"):
         deploy(cluster, shop(beside(version, project="/srv/other")), at=3)

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
-from gary.core.images.io_requests import UploadedPath
+from gary.core.io.upload_requests import UploadedPath
 from gary.model.frozen_text import IN_PLACE
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Service
@@ -37,17 +37,18 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
 
 
 def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[Mount, ...]:
-    """Return other services' uninitialized mounts that contain a path that ``service`` writes to.
+    """Return other services' uninitialized mounts that contain a path that ``service`` reads or writes.
 
     They must be initialized first. Otherwise a parent directory created only for the inner path would be mistaken for
     their data.
     """
-    inner = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
+    own = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
+    inner = own.union(_read_sources(service))
     found: dict[str, Mount] = {}
     for companion in slots_on_same_host(state, slot) if inner else ():
         other = state.services[service_of(companion)]
         outer = {
-            item for item in seedable(state, node, companion, other) - inner if any(is_within(s, item) for s in inner)
+            item for item in seedable(state, node, companion, other) - own if any(is_within(s, item) for s in inner)
         }
         found |= {
             item.source: item for item in other.mounts if item.source in outer and item.payload and not item.read_only
@@ -57,7 +58,7 @@ def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -
 
 def edited_around(state: State, service: Service) -> tuple[Mount, ...]:
     """Return other services' mounts with edits that contain a path that ``service`` reads. It may start before them."""
-    read = [mount.source for mount in service.mounts if mount.read_only and mount.beside and mount.payload is None]
+    read = _read_sources(service)
     current = _current_uploads(state) if read else {}
     own = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
     around = (source for source in sorted(current.keys() - own) if any(is_within(path, source) for path in read))
@@ -119,6 +120,11 @@ def uploaded_path(state: State, source: str) -> UploadedPath:
         return frozenset(posixpath.relpath(path, source) for path in paths) - {"."}
 
     return UploadedPath(source, relative(inner), relative(mount_points), size_bytes + SIZE_MARGIN_BYTES)
+
+
+def _read_sources(service: Service) -> list[str]:
+    """Return the relative paths that ``service`` reads from a writable mount instead of from an upload of its own."""
+    return [mount.source for mount in service.mounts if mount.read_only and mount.beside and mount.payload is None]
 
 
 def _widened(state: State, mount: Mount) -> Mount:

@@ -14,10 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.images.io_requests import PrepareMounts, UploadedPath
+from gary.core.images.io_requests import PrepareMounts
 from gary.core.io.data_requests import ALL_SLOTS, FindData, KeepCopies
 from gary.core.io.io_requests import IoFailure
 from gary.core.io.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
+from gary.core.io.upload_requests import UploadedPath
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType, Payload
 from gary.uploads.content_hashes import content_hash_of

@@ -95,18 +95,14 @@ def obstacle(state: State, before: Mount, imprint: str, node: NodeId, version: s
 def choose_version(
     state: State, before: Mount, mount: Mount, seen: Seen, client: NodeId, name: Callable[[NodeId], str], plan: EditPlan
 ) -> tuple[Mount, list[str]]:
-    """Return the last upload of a path or the user's ``mount``, with notes on why. ``client``: the deploy's host."""
+    """Return the last upload of a path or the user's ``mount``, with notes. ``client``: the deploy's host."""
     path, imprint = shown_path(mount.beside), mount.imprint
     if not _is_edited(before, mount):
         if imprint == before.imprint and any(map(is_version, before.replaces)):
             plan.updated.append(mount.beside)  # A write may have come before the last edit.
         return before, _notes_without_edit(before, mount)
     versions = uploaded_versions(state, before)
-    blocked = {node: why for node in sorted(seen) if (why := obstacle(state, before, imprint, node, seen[node]))}
-    notes = [
-        f"{path} keeps its contents, because {why.describe(listed([name(n) for n in blocked if blocked[n] is why]))}"
-        for why in sorted(set(blocked.values()))
-    ]
+    blocked = {node: why for node in seen if (why := obstacle(state, before, imprint, node, seen[node]))}
     plan.kept += [mount.beside] if blocked else []
     # On such a host, the path may be the user's only copy, or the service may have written it.
     having = {
@@ -117,7 +113,7 @@ def choose_version(
     # A container sees an edit in its directory at once, but an editor may have replaced its single file.
     waiting = seen.keys() - blocked.keys() - (set() if imprint.startswith(FILE) else having)
     if Obstacle.CHECKOUT in blocked.values() or (seen and not waiting):
-        return before, notes
+        return before, []
     plan.updated.append(mount.beside)
     unseen = sorted(name(node) for node in waiting if seen[node] in (None, TOO_OLD))
     proviso = f"; on {listed(unseen)} it is used only if the service has not written there" if unseen else ""
@@ -125,7 +121,7 @@ def choose_version(
         versions = (*(() if having == seen.keys() else versions), IN_PLACE + imprint)
     original = (ORIGINAL_AT + client,) if client in having else ()
     edited = replace(mount, replaces=(*versions[-VERSIONS_MAX:], *original))
-    return edited, [*notes, f"{path} has changed and will be uploaded{proviso}"]
+    return edited, [f"{path} has changed and will be uploaded{proviso}"]
 
 
 def _notes_without_edit(before: Mount, mount: Mount) -> list[str]:
