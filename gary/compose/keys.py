@@ -243,7 +243,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "name": Supported(
             "Shares the network with all applications that use the same name. Gary creates it if it does not exist."
         ),
-        "external": Supported("Like `name`. Without `name`, the key is used as the name."),
+        "external": Supported(
+            "Like `name`, but the network must exist; see `gary network create`. Without `name`, the key is the name."
+        ),
         "internal": Supported("Blocks all traffic from the network to the outside."),
         "driver": Supported(
             "`bridge` and `overlay` are equivalent. A plugin's name is treated the same, with a warning. `macvlan`, "
