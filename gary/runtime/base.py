@@ -129,6 +129,7 @@ class Container:
     - ``is_stopped_by_hand``: it has exited because a client asked the running engine to stop it, as ``docker stop``
       does. A runtime may forget that, or never know it.
     - ``has_exited_by_itself``: the engine has seen it exit, and had not signalled it. A runtime may forget that too.
+    - ``network_owner``: the ID of the container whose network it joins at each start, if it is known to have one.
     - ``command``: its program and arguments, if they are known.
     - ``networks``: the IDs of the private networks that it is connected to now, or None if the runtime cannot tell.
     """
@@ -152,6 +153,7 @@ class Container:
     command: tuple[str, ...] = field(default=(), repr=False)
     has_helper_volume: bool = False
     has_exited_by_itself: bool = field(default=False, compare=False)
+    network_owner: str = ""
     networks: tuple[str, ...] | None = None
 
 

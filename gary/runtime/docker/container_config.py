@@ -460,6 +460,7 @@ class Detail:
     """
     exposed: tuple[str, ...] = ()
     hostname: str = ""
+    network_owner: str = ""
     command: tuple[str, ...] = ()
     has_writable_mounts: bool = False
     exit_cause: ExitCause | None = None
@@ -520,6 +521,7 @@ class Summary:
             is_paused=self.is_paused,
             exposed=detail.exposed,
             hostname=detail.hostname,
+            network_owner=detail.network_owner,
             command=detail.command,
             networks=self.networks,
         )
@@ -603,6 +605,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         inferred_health=inferred,
         exposed=tuple(sorted(map(str, body["Config"].get("ExposedPorts") or ()))),
         hostname=str(body["Config"].get("Hostname") or ""),
+        network_owner=str((body.get("HostConfig") or {}).get("NetworkMode") or "").partition("container:")[2],
         command=command_of(body),
         has_writable_mounts=any(mount.get("RW") for mount in body.get("Mounts") or ()),
     )
