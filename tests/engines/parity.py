@@ -106,8 +106,12 @@ class Orchestrator(Protocol):
         """Return the running replicas of a service, in order."""
 
 
+def _external_networks(file: Mapping[str, Any]) -> set[str]:
+    return {name for name, network in file["networks"].items() if network.get("external")}
+
+
 class Compose:
-    """Docker Compose on one host. Like Gary, it creates an external network that is missing."""
+    """Docker Compose on one host. Like ``Gary``, it first creates the file's external networks."""
 
     def __init__(self, host: Host) -> None:
         self.hosts = [host]
@@ -115,7 +119,7 @@ class Compose:
         self._networks: set[str] = set()
 
     def up(self, file: Mapping[str, Any]) -> None:
-        for name in {name for name, network in file["networks"].items() if network.get("external")} - self._networks:
+        for name in _external_networks(file) - self._networks:
             # With this label the reset after the test removes it.
             self._host.engine.ask("POST", "/networks/create", {"Name": name, "Labels": {"gary.network": ""}})
             self._networks.add(name)
@@ -142,6 +146,9 @@ class Gary:
         self._ids: dict[str, str] = {}
 
     def up(self, file: Mapping[str, Any]) -> None:
+        agent = self.hosts[0].agent
+        for name in _external_networks(file) - {each["name"] for each in agent.gary("network", "ls")["deployments"]}:
+            agent.gary("network", "create", name)
         self._ids[file["name"]] = self._cluster.deploy(self.hosts[0], file)["id"]
 
     def down(self, application: str) -> None:

@@ -68,6 +68,7 @@ def prepare_artifacts(
         own,
         blobs,
         kept,
+        external_networks=application.external_networks,
     )
 
 

@@ -177,7 +177,7 @@ def test_a_laptop_deploys_its_own_files_and_another_key_gets_access_with_the_pri
         (own / "site").mkdir()
         (own / "site" / "index").write_text("mounted\n")
         (own / "local").write_text("local\n")
-        (own / "compose.yaml").write_text(json.dumps({**file, "networks": {"proxy": {"external": True}}}))
+        (own / "compose.yaml").write_text(json.dumps({**file, "networks": {"proxy": {"name": "proxy"}}}))
         deploy = ("deploy", str(project / "compose.yaml"))
 
         dead.cut()

@@ -7,6 +7,7 @@ import pytest
 from tests.engines.applications import SLEEP
 from tests.engines.canaries import canary, found, tapped
 from tests.engines.dockers import INSTALLED, also_on
+from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.namespaces import address
 from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, reaches, service
@@ -97,6 +98,58 @@ def test_traffic_between_hosts_is_encrypted(hosts: Cluster, nodes: list[Host]) -
         hosts.eventually(lambda: found(words, within.received()), DEPLOY_TIMEOUT_S, "the tap finds plain text")
         hosts.eventually(lambda: address(second.number) in between.senders(), DEPLOY_TIMEOUT_S, "the host's tap works")
         assert found(words, between.received()) == []
+
+
+def test_composes_names_lead_to_another_applications_network_and_volume(hosts: Cluster, nodes: list[Host]) -> None:
+    first, second, third = nodes
+    writing = ("sh", "-c", "hostname >> /certs/starts; exec sleep 1000000")
+    services = {
+        "db": service(third, *answering("echo db")) | {"container_name": "The.Db"},
+        "proxy": anywhere(*writing, constraints=(f"node.hostname != {third.name}",)) | {"volumes": ["My.Certs:/certs"]},
+    }
+    store = {"name": "My.Big_Store", "services": services, "volumes": {"My.Certs": {}}}
+    report = {
+        "name": "report",
+        "services": {"app": anywhere(*SLEEP) | {"networks": ["theirs"], "volumes": ["certs:/certs:ro"]}},
+        "networks": {"theirs": {"external": True, "name": "mybig_store_default"}},
+        "volumes": {"certs": {"external": True, "name": "mybig_store_My.Certs"}},
+    }
+
+    def refusal() -> str:
+        done = first.agent.run("deploy", str(hosts.write(report)))
+        assert done.exit_code
+        print(done.talk)
+        return " ".join(done.talk.split())
+
+    assert "external network not found" in refusal()
+    second.docker("network", "create", "mybig_store_default")
+    second.docker("run", "--detach", "--name", "legacy", "--network", "mybig_store_default", IMAGE, *SLEEP)
+    assert "has containers outside Gary (legacy)" in refusal()
+    second.docker("rm", "--force", "legacy")
+    hosts.deploy(first, store)
+    assert "networks: {default: {name: mybig_store_default}}" in refusal()
+    hosts.deploy(first, store | {"networks": {"default": {"name": "mybig_store_default"}}})
+    print(first.agent.run("deploy", str(hosts.write(report))).talk)
+
+    home, target = (first, second) if hosts.running()["proxy/1"] == [first.name] else (second, first)
+    for name in ("db", "mybig_store-db-1", "The.Db", "db.mybig_store_default"):
+        reaches(hosts, Inside(home, "app/1"), name, "db")
+    starts = Inside(home, "app/1").run("cat", "/certs/starts").split()
+    print(first.agent.run("move", "report/app").talk)
+    print(first.agent.run("move", "mybig_store/proxy", "--to", target.name).talk)
+    hosts.eventually(lambda: hosts.running().get("app/1") == [target.name], DEPLOY_TIMEOUT_S, "the reader follows")
+    assert len(Inside(target, "app/1").run("cat", "/certs/starts").split()) == len(starts) + 1
+    print(first.agent.run("status", "report").talk)
+    print(first.agent.run("events", "report").talk)
+    print(first.agent.run("drain", target.name, "--move-data").talk)
+    hosts.eventually(lambda: hosts.running().get("app/1") == [home.name], DEPLOY_TIMEOUT_S, "the reader follows")
+    print(first.agent.run("undrain", target.name).talk)
+
+    in_parallel(lambda name: first.agent.gary("remove", name), ("report", "mybig_store"))
+    hosts.eventually(
+        lambda: not first.agent.run("network", "rm", "mybig_store_default").exit_code, DEPLOY_TIMEOUT_S, "it is removed"
+    )
+    second.docker("network", "rm", "mybig_store_default")
 
 
 def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(

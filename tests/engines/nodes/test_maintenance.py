@@ -47,7 +47,7 @@ def test_no_request_fails_while_one_host_is_drained_and_another_shuts_down(hosts
 @pytest.mark.soak
 def test_no_request_through_a_shared_network_or_ingress_is_lost_to_a_default_update(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
-    clients, shared = (Inside(first, "proxy/1"), Inside(second, "visitor/1")), {"edge": {"external": True}}
+    clients, shared = (Inside(first, "proxy/1"), Inside(second, "visitor/1")), {"edge": {"name": "edge"}}
 
     def deploy(version: str) -> None:
         web = anywhere(*answering(f"echo {version}"), replicas=2) | {"networks": ["default", "edge"]}

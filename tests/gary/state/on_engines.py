@@ -41,7 +41,7 @@ def state_dir_from_docker(version: str) -> Iterator[Path]:
                 "db": service(first, *SLEEP) | {"volumes": ["orders:/data"]},
                 "migrate": anywhere("true") | {"restart": "no"},
             },
-            "networks": {"proxy": {"external": True}},
+            "networks": {"proxy": {"name": "proxy"}},
             "secrets": {"api-key": {"external": True}, "password": {"file": "password"}},
             "configs": {"motd": {"content": "good morning\n"}},
             "volumes": {"orders": {}},

@@ -20,7 +20,7 @@ services:
   web: {image: img, secrets: [token], networks: [default, proxy]}
   db: {image: img, volumes: ["data:/data"]}
 volumes: {data: {}}
-networks: {proxy: {external: true}}
+networks: {proxy: {name: proxy}}
 secrets: {token: {external: true}}
 """
 
