@@ -48,7 +48,7 @@ def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None
         reason = (
             f"cannot use the volumes of {written[:64]!r}: it is not a service of this file and may run on another node"
         )
-        raise InvalidValue(node.place, reason, "Declare its volumes with external: true, and mount them on that node")
+        raise InvalidValue(node.place, reason, "Declare its volumes with external: true, and mount them")
     if mode not in ("", "ro", "rw"):
         raise InvalidValue(node.place, f"invalid volumes_from mode {mode[:64]!r}: expected ro or rw")
     if name in seen:

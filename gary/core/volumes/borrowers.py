@@ -25,6 +25,7 @@ from gary.core.deployments.volumes.borrowed_data import (
     lending_deployment,
     loan_of,
     loan_records,
+    loans_of,
     must_follow,
     named_data,
     node_of,
@@ -40,7 +41,7 @@ from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId, index_of, rendezvous
 from gary.model.problem_codes import ProblemCode
-from gary.model.reasons import waiting_for
+from gary.model.reasons import ReasonCode, waiting_for
 from gary.protocol import operations as ops
 from gary.spec import Service, Spec
 from gary.spec.host_data import is_within
@@ -49,6 +50,8 @@ from gary.text.shell_commands import shell_command
 ASK_AGAIN_S: Final = 10.0
 """For this long, the answer of a lender's members is good enough to start a container."""
 ASKED_MAX: Final = 3
+SYNC_POLL_S: Final = 1.0
+"""How often a borrower looks whether the lender's document has caught up after the agent's start."""
 
 
 @dataclass(slots=True)
@@ -88,16 +91,16 @@ class Borrowers:
             self._tell_borrowers(deployment, known)
         else:
             known.settled = None
-        loans = list(_loans(deployment.state, known))
+        loans = list(loans_of(deployment.state, known.data.values()))
         self._lenders.pop(deployment.id, None)
         if loans:
             self._lenders[deployment.id] = {lending_deployment(loan) for _, loan in loans}
         return {finding for data, loan in loans for finding in self._follow(deployment, data, loan, wake_up)}
 
     def lack(self, id: DeploymentId, service: Service) -> MissingContent | None:
-        if (deployment := self._node.deployments.get(id)) is None or not deployment.state.located:
+        if (deployment := self._node.deployments.get(id)) is None:
             return None
-        for data, loan in _loans(deployment.state, self._known(deployment)):
+        for data, loan in loans_of(deployment.state, self._known(deployment).data.values()):
             if all(each.name != service.name for each in data.services) or not self._is_responsible(deployment, data):
                 continue
             node = self._lenders_node(id, data, loan, age_max_s=ASK_AGAIN_S)
@@ -163,11 +166,13 @@ class Borrowers:
     ) -> Iterator[DataFinding]:
         here, node = self._node, node_of(deployment.state, data)
         if self._is_responsible(deployment, data):
-            if node not in here.cluster.alive:
-                wake_up.by(here.clock.now + ASK_AGAIN_S)
             self._ask_if_due(deployment.id, data, loan)
-            lenders_node = self._lenders_node(deployment.id, data, loan, age_max_s=ASK_AGAIN_S) or ""
-            if must_follow(deployment.state, deployment.view(), data, loan, lenders_node):
+            lenders_node = self._lenders_node(deployment.id, data, loan, age_max_s=ASK_AGAIN_S)
+            if node not in here.cluster.alive and self._members_of(loan):
+                wake_up.by(here.clock.now + ASK_AGAIN_S)
+            if lenders_node is None:
+                wake_up.by(here.clock.now + SYNC_POLL_S)
+            elif must_follow(deployment.state, deployment.view(), data, loan, lenders_node):
                 self._record(deployment, data, loan.lender, lenders_node)
             node = self._lenders_node(deployment.id, data, loan, age_max_s=math.inf) or node
         if node not in ("", here.node):
@@ -235,15 +240,10 @@ class Borrowers:
         here = self._node
         host, using = here.cluster.display_name(lenders_node), slots_using(state, data.services)
         cause = f"the application that writes {data.name} has it on {host}, and this host has another copy"
-        for slot in (promise.slot for promise in state.promises_of(here.node) if promise.slot in using):
+        unfinished = (each for each in state.promises_of(here.node) if each.reason_code is not ReasonCode.COMPLETED)
+        for slot in (promise.slot for promise in unfinished if promise.slot in using):
             fix = f"it follows by itself once it can run on {host}; check its constraints and its other data"
             if node_of(state, data) == here.node:
                 release = shell_command("gary release {}/{} --to {}", state.name, slot, host)
                 fix = f"copy what you need from this host; then, to continue with the data on {host}, run: {release}"
             yield DataFinding(here.node, slot, ProblemCode.DATA_OUTDATED, data.name, cause, fix)
-
-
-def _loans(state: State, known: _Application) -> Iterator[tuple[NamedData, Location]]:
-    for data in known.data.values() if state.located else ():
-        if (loan := loan_of(state, data)) is not None:
-            yield data, loan

@@ -118,7 +118,6 @@ def test_composes_names_lead_to_another_applications_network_and_volume(hosts: C
     def refusal() -> str:
         done = first.agent.run("deploy", str(hosts.write(report)))
         assert done.exit_code
-        print(done.talk)
         return " ".join(done.talk.split())
 
     assert "external network not found" in refusal()
@@ -129,21 +128,16 @@ def test_composes_names_lead_to_another_applications_network_and_volume(hosts: C
     hosts.deploy(first, store)
     assert "networks: {default: {name: mybig_store_default}}" in refusal()
     hosts.deploy(first, store | {"networks": {"default": {"name": "mybig_store_default"}}})
-    print(first.agent.run("deploy", str(hosts.write(report))).talk)
+    hosts.deploy(first, report)
 
-    home, target = (first, second) if hosts.running()["proxy/1"] == [first.name] else (second, first)
+    home, target = (first, second) if "proxy/1" in hosts.running()[first.name] else (second, first)
     for name in ("db", "mybig_store-db-1", "The.Db", "db.mybig_store_default"):
         reaches(hosts, Inside(home, "app/1"), name, "db")
     starts = Inside(home, "app/1").run("cat", "/certs/starts").split()
-    print(first.agent.run("move", "report/app").talk)
-    print(first.agent.run("move", "mybig_store/proxy", "--to", target.name).talk)
-    hosts.eventually(lambda: hosts.running().get("app/1") == [target.name], DEPLOY_TIMEOUT_S, "the reader follows")
+    assert not first.agent.run("drain", home.name, "--move-data").exit_code
+    hosts.eventually(lambda: hosts.each_once(["app/1", "proxy/1"], [target]), DEPLOY_TIMEOUT_S, "the reader follows")
     assert len(Inside(target, "app/1").run("cat", "/certs/starts").split()) == len(starts) + 1
-    print(first.agent.run("status", "report").talk)
-    print(first.agent.run("events", "report").talk)
-    print(first.agent.run("drain", target.name, "--move-data").talk)
-    hosts.eventually(lambda: hosts.running().get("app/1") == [home.name], DEPLOY_TIMEOUT_S, "the reader follows")
-    print(first.agent.run("undrain", target.name).talk)
+    first.agent.gary("undrain", home.name)
 
     in_parallel(lambda name: first.agent.gary("remove", name), ("report", "mybig_store"))
     hosts.eventually(

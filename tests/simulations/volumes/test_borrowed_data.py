@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from gary.model.errors import CommandError
-from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec, to_json
+from gary.runtime.memory import Behaviour
+from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json
 from gary.spec.limits import CREATE_HOST_PATH
 from simulations.faults.replication import OFTEN
 from tests.simulations.support import asked, cluster_of, growth, is_whole, replace_with_release
@@ -168,6 +169,45 @@ def test_a_stopped_reader_asks_before_it_starts_on_a_host_that_has_left_the_lend
     world.switch("start")
     world.wait_together()
     assert world.starts(former) == 1
+
+
+@long
+def test_a_scheduled_reader_runs_where_the_data_has_moved():
+    world = World(front())
+    for host in world.cluster.hosts:
+        host.engine.behave("smtp", Behaviour(ends_after_s=1.0, exit_code=0))
+    world.deploy(mail(EXTERNAL, schedule="* * * * *", is_job=True, restart=RestartPolicy(RestartCondition.NONE)))
+    former, target = world.home, world.other()
+    world.wait(lambda: world.starts(former), 70.0)
+    world.cluster.run(3.0)
+    world.move(target)
+    world.wait(lambda: world.starts(target), 70.0)
+    assert world.starts(former) == 1
+    assert not world.problems()
+
+
+@long
+def test_a_finished_reader_is_no_problem_after_a_move():
+    world = World(front())
+    for host in world.cluster.hosts:
+        host.engine.behave("smtp", Behaviour(ends_after_s=1.0, exit_code=0))
+    world.deploy(mail(EXTERNAL, is_job=True, restart=RestartPolicy(RestartCondition.NONE)))
+    world.move(world.other())
+    world.cluster.run(20.0)
+    assert sum(map(world.starts, world.cluster.hosts)) == 1
+    assert world.is_whole("mail")
+
+
+@long
+def test_a_reader_starts_promptly_after_a_reboot_while_the_lender_is_stopped():
+    world = World(front(), mail(EXTERNAL))
+    home = world.home
+    world.ask("stop", app="front")
+    world.cluster.run(15.0)
+    world.cluster.kill(home)
+    world.cluster.run(5.0)
+    world.cluster.start(home)
+    world.wait(lambda: world.hosts("smtp/1") == [home], 20.0)
 
 
 @long

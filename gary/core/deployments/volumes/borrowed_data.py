@@ -129,6 +129,10 @@ def loan_of(state: State, data: NamedData) -> Location | None:
     return max(loans, key=lambda each: (each.rank, each.node, each.lender), default=None)
 
 
+def loans_of(state: State, mounted: Iterable[NamedData]) -> list[tuple[NamedData, Location]]:
+    return [(data, loan) for data in mounted if (loan := loan_of(state, data))] if state.located else []
+
+
 def node_of(state: State, data: NamedData) -> NodeId:
     """Return the node where the application expects ``data``. It is empty before the first use or after a release."""
     claim = state.data.locations.find(data.key, "1")
