@@ -67,7 +67,8 @@ def ties(spec: Spec) -> list[Tie]:
 def reasons_between(found: Sequence[Tie], names: Collection[str]) -> list[str]:
     """Return the reasons of the ties that join ``names``, without those that add no service to an earlier one."""
     kept: list[Tie] = []
-    for tie in (each for each in found if set(each.services) <= set(names)):
+    inside = (tie for tie in found if set(tie.services) <= set(names))
+    for tie in sorted(inside, key=lambda tie: (tie.is_optional, -len(tie.services))):
         if not groups_of(kept).get(tie.services[0], frozenset()).issuperset(tie.services):
             kept.append(tie)
     return [tie.reason for tie in kept]

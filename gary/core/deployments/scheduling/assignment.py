@@ -323,7 +323,7 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
     return Withdrawal(DATA_ELSEWHERE, min(homes))
 
 
-def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) -> bool:
+def _is_separated_from_its_data(state: State, view: ClusterView, own: Promise) -> bool:
     """Whether the slot must be handed over to another live node, because the data that it needs is there.
 
     Either its container writes nothing, or it only reads the data of services that have all left this node.
@@ -342,7 +342,7 @@ def is_apart(state: State, view: ClusterView, own: Promise) -> bool:
 
     Tied slots run apart if a deploy has added the tie, or if each side of a partition has won one of them.
     """
-    if is_separated_from_its_data(state, view, own):
+    if _is_separated_from_its_data(state, view, own):
         return True
     if service_of(own.slot) not in state.data.sharing or own.has_anonymous_data or follows_owner(state, own.slot):
         return False
@@ -350,9 +350,6 @@ def is_apart(state: State, view: ClusterView, own: Promise) -> bool:
         return False
     nodes = places(state, view, own.slot)
     return own.node not in nodes and nodes != view.owners and any(node in view.alive for node in nodes)
-
-
-is_apart_from_its_address = is_apart
 
 
 def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:
