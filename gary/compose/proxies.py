@@ -79,7 +79,7 @@ def _served(
 def _obstacle(service: Service, proxy: Proxy, services: Sequence[Service], entry: Entry) -> _Obstacle | None:
     if not proxy.reads_labels:
         cause = "Gary's socket for all nodes is known to serve only Traefik and caddy-docker-proxy"
-        return _Obstacle(cause, "If it only reads labels, add 'x-gary: {docker_socket: cluster}'")
+        return _Obstacle(cause, "If it reads labels and no variables, add 'x-gary: {docker_socket: cluster}'")
     if _network_mode(entry) not in ("", "default") or service.runtime is not RuntimeName.DOCKER:
         return _Obstacle("it is in no private network", "Put it into a network with its sites, and publish its ports")
     if proxy.has_fixed_endpoint:
