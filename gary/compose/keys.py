@@ -40,7 +40,10 @@ class Rejected:
 Rule = Supported | Rejected
 
 _VALUE: Final[Mapping[str, Rule]] = {
-    "file": Supported("The file that contains the value. `gary deploy` reads it, relative to the Compose file."),
+    "file": Supported(
+        "The file that contains the value. `gary deploy` reads it, relative to the Compose file. A directory is "
+        "uploaded like a read-only bind mount, so it is on the hosts' disks."
+    ),
     "environment": Supported(
         "The variable that contains the value, from the environment of `gary deploy` or from `.env`."
     ),
@@ -236,7 +239,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "uid": Supported("A number; default 0."),
         "gid": Supported("A number; default 0."),
         "mode": Supported(
-            "Default: `0444`, which becomes `0555` if the source file is executable. The mount is read-only."
+            "Default: `0444`, or `0555` if the source file is executable. A file that others cannot read keeps its "
+            "owner and mode if it belongs to the service's numeric `user`, or neither to you nor to root. The mount "
+            "is read-only."
         ),
     },
     NETWORK: {
@@ -297,7 +302,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "expose": Supported("As in Compose: it documents ports and does not publish them."),
         "volumes": Supported(
             "Bind mounts, named volumes and tmpfs, in short or long syntax. Named volumes must be declared. An "
-            "absolute path must exist on the node, and `gary deploy` uploads the files at a relative path. Modes: "
+            "absolute path is on the node, and `gary deploy` uploads the files at a relative path. Modes: "
             "`ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes. `cached`, `delegated` and `consistent` have "
             "no effect on Linux."
         ),
@@ -388,7 +393,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "blkio_config": Supported(""),
         "build": Supported(
             "A build context or a mapping. `gary deploy` builds the image where you run it, and the image is "
-            "copied to the nodes."
+            "copied to the nodes. If the Dockerfile is missing and `image` is set, that image is pulled."
         ),
         "cgroup": Supported("`host` or `private`."),
         "configs": Supported("Like `secrets`, with the same keys. Default target: `/NAME`."),
@@ -668,8 +673,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     MOUNT_BIND: {
         "create_host_path": Supported(
             "`true`: a missing directory is created at each start. By default, only the source of a writable "
-            "relative bind mount is created. The short syntax creates an absolute path "
-            "[once](../operating/data.md#absolute-paths)."
+            "relative bind mount is created. The short syntax also mounts an empty directory for a missing read-only "
+            "one, and creates an absolute path [once](../operating/data.md#absolute-paths)."
         ),
         "selinux": Supported(""),
         "propagation": Supported(""),
@@ -686,12 +691,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     HEALTHCHECK: {
         "test": Supported("A string runs in a shell. A list must begin with `CMD`, `CMD-SHELL` or `NONE`."),
-        "interval": Supported("Default 30s. Without `test`, the default is the image's value."),
-        "timeout": Supported("Default 30s. Without `test`, the default is the image's value."),
-        "retries": Supported(
-            "Default 3. Without `test`, the default is the image's value. 0 also uses the image's value."
-        ),
-        "start_period": Supported("Default 0s."),
+        "interval": Supported("Default: the image's value, or 30s."),
+        "timeout": Supported("Default: the image's value, or 30s."),
+        "retries": Supported("Default: the image's value, or 3."),
+        "start_period": Supported("Default: the image's value, or 0s."),
         "start_interval": Supported("Default: the engine's default."),
         "disable": Supported("Same as `test: [NONE]`. It overrides `test`."),
     },

@@ -14,7 +14,7 @@ from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.readers import absolute_path, host_path, is_null, one_of, parsed, sorted_pairs, table, text
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import file_mode, flag, size_bytes
-from gary.spec.host_data import host_sources, is_within
+from gary.spec.host_data import is_within
 from gary.spec.limits import CREATE_HOST_PATH, MOUNT_FLAG, PROPAGATIONS, SELINUX_MODES
 from gary.spec.model import Mount, MountType, Spec
 
@@ -95,9 +95,10 @@ def read_mount(node: Node, directory: Path, volumes: Mapping[str, Mount], proble
 
 
 def short_syntax_paths(services: Mapping[str, Entry], spec: Spec) -> tuple[str, ...]:
-    """Return the absolute bind mount sources written in short syntax, which Compose creates if they are missing.
+    """Return the bind mount sources written in short syntax, which Compose creates if they are missing.
 
-    ``spec`` must have been parsed from ``services``.
+    Writable relative ones are left out, because Gary always creates those. ``spec`` must have been parsed from
+    ``services``.
     """
     found: set[str] = set()
     for service in spec.services:
@@ -107,8 +108,9 @@ def short_syntax_paths(services: Mapping[str, Entry], spec: Spec) -> tuple[str, 
             if isinstance(volumes, Items)
             else []
         )
-        targets = {parts[1] for parts in written if parts[1:] and parts[0].startswith(("/", "~"))}
-        found |= host_sources(service) & {mount.source for mount in service.mounts if mount.target in targets}
+        targets = {parts[1] for parts in written if parts[1:] and parts[0].startswith(("/", "~", "."))}
+        binds = (mount for mount in service.mounts if mount.type is MountType.BIND and mount.target in targets)
+        found.update(mount.source for mount in binds if mount.read_only or not mount.beside)
     return tuple(sorted(found))
 
 

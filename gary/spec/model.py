@@ -440,8 +440,8 @@ class Service:
     mac_address: str = ""
     pull_policy: PullPolicy = PullPolicy.UNSAID
     healthcheck_defaults: tuple[str, ...] = ()
-    """For a health check without a test: the fields set explicitly to their defaults, which override the image's
-    values.
+    """The fields of the health check that have their defaults, and are exceptions to this rule: with a test, a default
+    overrides the image's value, and without one it does not.
     """
     post_start: tuple[Hook, ...] = ()
     pre_stop: tuple[Hook, ...] = ()

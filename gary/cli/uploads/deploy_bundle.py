@@ -20,7 +20,7 @@ from gary.protocol import operations as ops
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.caches import as_cache, leaves_anonymous_data
 from gary.spec.files import shown_path
-from gary.spec.host_data import UNKNOWN
+from gary.spec.host_data import UNKNOWN, host_sources
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
@@ -75,12 +75,16 @@ def create_bundle(
     """
     spec = _with_caches(with_values(application, artifacts), application.with_partition)
     notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
-    spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
+
+    def asking(draft: Spec) -> Spec:
+        paths = set(application.creatable_paths) & {path for each in draft.services for path in host_sources(each)}
+        return replace(draft, new_directories=tuple(map(NewDirectory, sorted(paths))))
+
     if not _relative_mounts(spec):
-        return DeployBundle(*artifacts.embed_small_files(spec), notes)
+        return DeployBundle(*artifacts.embed_small_files(asking(spec)), notes)
 
     def planned(draft: Spec) -> DeployReply:
-        return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(draft), "dry_run": True})
+        return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(asking(draft)), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
     users = {
@@ -92,7 +96,7 @@ def create_bundle(
     notes |= relative_mounts.notes
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
-    return DeployBundle(*artifacts.embed_small_files(spec), notes, users, relative_mounts.copies)
+    return DeployBundle(*artifacts.embed_small_files(asking(spec)), notes, users, relative_mounts.copies)
 
 
 def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
@@ -120,7 +124,7 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], D
     """
     spec = revised(spec, mounts.scan)
     writable = {mount.beside for mount in _relative_mounts(spec) if mount.imprint not in ("", UNKNOWN)}
-    if not writable and not mounts.obstacles:
+    if not (writable or mounts.obstacles or mounts.missing):
         return spec
     answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
@@ -131,6 +135,7 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], D
 
         check_not_written(spec, wanted - updated)
     spec = revised(spec, lambda service: mounts.with_initial_contents(service, wanted, updated))
+    spec = revised(spec, lambda service: mounts.with_empty_directories(service, answer.get("absent_paths", ())))
     if paths := sorted(mounts.obstacles.keys() - at_hosts):
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
         hint = "or copy the files to the hosts and mount them by absolute path"

@@ -12,7 +12,7 @@ from pathlib import Path
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
-from gary.cli.uploads.tar_archives import CannotUpload, Tree, packed, survey
+from gary.cli.uploads.tar_archives import CannotUpload, Tree, empty_tree, packed, survey
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
@@ -35,7 +35,7 @@ class RelativeMounts:
 
     Three attributes collect messages by relative path (``Mount.beside``). ``plans`` are shown in a dry run, ``notes``
     in every deploy, and ``obstacles`` explain why a read-only path cannot be uploaded. ``copies`` has each writable
-    path.
+    path, and ``missing`` the read-only mounts whose paths do not exist, by service and target.
     """
 
     def __init__(self, spec: Spec, artifacts: PayloadSpool, size_bytes_max: int) -> None:
@@ -49,6 +49,7 @@ class RelativeMounts:
         }
         self._payloads: dict[object, Payload] = {}
         self.copies: dict[str, OwnCopy] = {}
+        self.missing: dict[tuple[str, str], Mount] = {}
         self.plans: dict[str, str] = {}
         self.notes: dict[str, list[str]] = {}
         self.obstacles: dict[str, CannotUpload] = {}
@@ -73,6 +74,18 @@ class RelativeMounts:
             if payload and not is_packed:  # The user may have saved a file since the scan.
                 self.copies[mount.beside] = self._read_copy(mount.source)
             return replace(mount, payload=payload, imprint=self.copies[mount.beside].imprint if payload else UNKNOWN)
+
+        return replace(service, mounts=tuple(map(filled, service.mounts)))
+
+    def with_empty_directories(self, service: Service, absent: Container[str]) -> Service:
+        """Return ``service`` with an empty upload for each missing path that is ``absent`` from the hosts too."""
+
+        def filled(plain: Mount) -> Mount:
+            if (mount := self.missing.get((service.name, plain.target))) is None or mount.source not in absent:
+                return plain
+            self.notes[mount.beside] = ["exists neither here nor on a host, so an empty directory is mounted"]
+            archive = packed(empty_tree(), _mount_points(service, mount))
+            return replace(mount, payload=self._artifacts.add_archive(shown_path(mount.beside), archive))
 
         return replace(service, mounts=tuple(map(filled, service.mounts)))
 
@@ -109,6 +122,7 @@ class RelativeMounts:
             )
             return mount
         if _is_missing(mount.source):
+            self.missing[service.name, mount.target] = mount
             return self._use_host_path(mount, "does not exist on this machine")
         return replace(mount, payload=self._payload(mount, _mount_points(service, mount)))
 

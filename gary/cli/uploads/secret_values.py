@@ -14,8 +14,9 @@ from gary.cli.output.sizes import format_size
 from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.compose import Application
 from gary.compose.errors import InvalidValue, Problems
-from gary.compose.secrets_and_configs import Declared
-from gary.spec import File, FileKind, Spec
+from gary.compose.secrets_and_configs import Declarations, Declared
+from gary.spec import File, FileKind, Mount, MountType, Service, Spec
+from gary.spec.limits import FILE_MODE_MAX
 from gary.spec.repositories import repository, secret_file
 from gary.spec.revisions import revised
 
@@ -28,13 +29,11 @@ def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
     Raises ``BadInput`` with all errors at once.
     """
     problems, declarations = Problems(), application.declarations
-    used = {
-        (file.kind, file.name) for service in application.spec.services for file in service.files if not file.external
-    }
+    spec = revised(application.spec, partial(_with_directories, declarations))
+    used = {(file.kind, file.name) for service in spec.services for file in service.files if not file.external}
     payloads = {
         key: artifacts.add_value(" ".join(key), problems.read(value, declarations[key], b"")) for key in sorted(used)
     }
-    spec = application.spec
     if spec.backup is not None and not spec.backup.secret.external:
         name = spec.backup.secret.name
         data = problems.read(partial(_backup_secret, spec.backup.repository), declarations[FileKind.SECRET, name], b"")
@@ -44,13 +43,43 @@ def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
             "cannot read the value of a secret or config; nothing was deployed", tuple(map(str, problems.errors))
         )
 
-    def filled(file: File) -> File:
+    def filled(file: File, user: str) -> File:
         key = file.kind, file.name
-        # Docker Compose bind-mounts the file, so an executable file stays executable.
-        is_script = file.mode == 0o444 and os.access(declarations[key].path, os.X_OK)
-        return replace(file, payload=payloads.get(key), mode=0o555 if is_script else file.mode)
+        return replace(_like_source(file, declarations[key].path, user), payload=payloads.get(key))
 
-    return revised(spec, lambda service: replace(service, files=tuple(map(filled, service.files))))
+    return revised(spec, lambda each: replace(each, files=tuple(filled(file, each.user) for file in each.files)))
+
+
+def _with_directories(declarations: Declarations, service: Service) -> Service:
+    """Turn each secret or config whose ``file`` is a directory into a read-only bind mount, as Compose does."""
+    declared = {file: declarations[file.kind, file.name] for file in service.files}
+    mounts = {
+        file: Mount(MountType.BIND, each.path, file.target, read_only=True, beside=_relative_path(each))
+        for file, each in declared.items()
+        if os.path.isdir(each.path)  # noqa: PTH112 - this does not raise for a directory without permission
+    }
+    files = tuple(file for file in service.files if file not in mounts)
+    return replace(service, mounts=(*service.mounts, *mounts.values()), files=files)
+
+
+def _relative_path(declared: Declared) -> str:
+    return os.path.relpath(declared.path, declared.place.directory or Path(declared.place.file).parent)
+
+
+def _like_source(file: File, path: str, user: str) -> File:
+    """Give a file without its own permissions those of its source that matter. Compose mounts the source itself.
+
+    A private source keeps its owner and mode if it belongs to the container's user, or was given to some third user.
+    If it merely belongs to the user who deploys, the container could not read it, so it gets the defaults of Swarm.
+    """
+    if not path or file.mode != 0o444:
+        return file
+    found = Path(path).stat()
+    deployers = (0, os.getuid(), int(os.environ["SUDO_UID"]) if os.environ.get("SUDO_UID", "").isdecimal() else 0)
+    is_intended = found.st_uid not in deployers or user.partition(":")[0] == str(found.st_uid)
+    if is_intended and not found.st_mode & stat.S_IROTH and (file.uid, file.gid) == (0, 0):
+        return replace(file, uid=found.st_uid, gid=found.st_gid, mode=found.st_mode & FILE_MODE_MAX)
+    return replace(file, mode=0o555) if os.access(path, os.X_OK) else file
 
 
 def _backup_secret(address: str, declared: Declared) -> bytes:

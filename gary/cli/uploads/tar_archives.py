@@ -79,6 +79,12 @@ def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tre
     return tree
 
 
+def empty_tree() -> Tree:
+    root = tarfile.TarInfo(".")
+    root.type, root.mode = tarfile.DIRTYPE, 0o755
+    return Tree(Path(), {".": root})
+
+
 def packed(tree: Tree, mount_points: Mapping[str, bool]) -> Iterator[bytes]:
     """Yield the tar archive of ``tree`` in chunks. Raises ``CannotUpload``.
 

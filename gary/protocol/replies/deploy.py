@@ -88,6 +88,8 @@ class DeployDetails(TypedDict, total=False):
     # The writable relative bind mounts whose edits some host may not get, and those whose edits this deploy sends
     kept_mounts: list[str]
     updated_mounts: list[str]
+    # The read-only host paths that no host has, and that may be empty
+    absent_paths: list[str]
     # If the command can change how data is replicated
     host_loss: list[HostLossRow]
     address_changes: list[str]

@@ -305,7 +305,7 @@ def _bindings(ports: Sequence[Port]) -> dict[str, list[dict[str, str]]]:
     return bindings
 
 
-def _healthcheck(check: Healthcheck, written_defaults: Sequence[str]) -> dict[str, Any]:
+def _healthcheck(check: Healthcheck, exceptions: Sequence[str]) -> dict[str, Any]:
     if check.test[:1] == ("NONE",):
         return {"Test": ["NONE"]}
     durations = {
@@ -316,13 +316,11 @@ def _healthcheck(check: Healthcheck, written_defaults: Sequence[str]) -> dict[st
     }
     body: dict[str, Any] = {"Retries": check.retries}
     body.update({key: round(seconds * 1e9) for key, seconds in durations.items() if seconds})
-    if check.test:
-        return {**body, "Test": list(check.test)}
-    # Without a test, the image's health check applies. Override only the options that the service sets.
+    # The engine takes from the image's health check what the service does not set.
     for key, field in (("Interval", "interval_s"), ("Timeout", "timeout_s"), ("Retries", "retries")):
-        if getattr(check, field) == getattr(Healthcheck(), field) and field not in written_defaults:
+        if getattr(check, field) == getattr(Healthcheck(), field) and (field in exceptions) == bool(check.test):
             del body[key]
-    return body
+    return {**body, "Test": list(check.test)} if check.test else body
 
 
 def is_path_missing_error(message: str) -> bool:

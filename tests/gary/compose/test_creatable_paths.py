@@ -1,4 +1,4 @@
-"""Tests of which absolute bind mount sources are created if they are missing, as Docker Compose does."""
+"""Tests of which bind mount sources are created if they are missing, as Docker Compose does."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pathlib import Path
 from gary.compose import Source, read
 
 
-def test_only_absolute_paths_in_the_short_syntax_are_creatable() -> None:
+def test_only_paths_in_the_short_syntax_are_creatable() -> None:
     text = """
     services:
       web:
         image: nginx
-        volumes: [/srv/a:/a, "/srv/b/:/b/:ro", ./c:/c, /d, {type: bind, source: /srv/e, target: /e}]
+        volumes: [/srv/a:/a, "/srv/b/:/b/:ro", ./c:/c, "./f:/f:ro", /d, {type: bind, source: /srv/e, target: /e}]
     """
-    assert read([Source(Path("/shop/compose.yaml"), text)], {}.get).creatable_paths == ("/srv/a", "/srv/b")
+    assert read([Source(Path("/shop/compose.yaml"), text)], {}.get).creatable_paths == ("/shop/f", "/srv/a", "/srv/b")

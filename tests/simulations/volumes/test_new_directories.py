@@ -187,3 +187,15 @@ def test_a_reader_and_a_writer_share_one_directory() -> None:
     assert "no service writes to the directory" not in deploy(cluster, replace(spec, services=(reader, *spec.services)))
     (home,) = hosts_with_path(cluster)
     assert cluster.running() == {"reader/1": [home.name], "web/1": [home.name]}
+
+
+def test_a_read_only_path_may_be_an_empty_upload_only_if_no_host_has_it() -> None:
+    cluster, mount = cluster_of(3, 1), Mount(MountType.BIND, PATH, "/certs", read_only=True)
+
+    def absent() -> Any:
+        arguments = {"spec": to_json(shop(mount)), "dry_run": True}
+        return cluster.answer(cluster.hosts[0], "deploy", arguments).get("absent_paths")
+
+    assert absent() == [PATH]
+    cluster.hosts[1].files.own[PATH] = "tree:certificates"
+    assert absent() is None

@@ -30,6 +30,7 @@ from gary.core.commands.volumes.mounts.host_paths import host_paths_to_search, w
 from gary.core.commands.volumes.mounts.initial_contents import (
     Hosts,
     MountPlan,
+    absent_paths,
     plan_initial_contents,
     relative_mounts_to_search,
     report_host_paths,
@@ -183,6 +184,7 @@ async def plan_mounts(
     if absolute and found is not None:
         hosts = _hosts(here, id, command)
         spec = with_new_directories(state, spec, found, hosts, seeding, is_dry_run=is_dry_run)
+        seeding.absent_paths = absent_paths(state, spec, found)
     else:
         spec = replace(spec, new_directories=())
     report_host_paths(state, given, spec, seeding)

@@ -72,6 +72,8 @@ def plan_change(
         planned["kept_mounts"] = seeding.edits.kept
     if seeding.edits.updated:
         planned["updated_mounts"] = seeding.edits.updated
+    if seeding.absent_paths:
+        planned["absent_paths"] = seeding.absent_paths
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
     _plan_replication(here, State() if state is None else state, spec, command, planned, seeding)

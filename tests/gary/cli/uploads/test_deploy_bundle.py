@@ -71,12 +71,43 @@ def test_secrets_and_configs_from_every_source_are_uploaded_without_being_printe
 
 def test_all_unreadable_secrets_are_reported_at_once(project: Project) -> None:
     os.mkfifo(project.directory / "fifo")
-    top = "secrets: {a: {file: x}, b: {environment: hunter2}, c: {file: conf}, d: {file: fifo}}"
-    output = project.deploy("secrets: [a, b, c, d]", top, code=2)
-    assert all(
-        expected in output for expected in ("No such file", "is not set", "is a directory", "is not a regular file")
-    )
+    top = "secrets: {a: {file: x}, b: {environment: hunter2}, d: {file: fifo}}"
+    output = project.deploy("secrets: [a, b, d]", top, code=2)
+    assert all(expected in output for expected in ("No such file", "is not set", "is not a regular file"))
     assert "hunter" not in output
+
+
+def test_a_secret_whose_file_is_a_directory_is_uploaded_like_a_read_only_mount(project: Project) -> None:
+    project.deploy("secrets: [keys]", "secrets: {keys: {file: conf}}")
+    (mount,) = project.web.mounts
+    assert (mount.beside, mount.target, mount.read_only, project.web.files) == ("conf", "/run/secrets/keys", True, ())
+    assert "sub/b" in entries(mount)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change an owner")
+@pytest.mark.parametrize(
+    ("owner", "mode", "user", "expected"),
+    [
+        (999, 0o400, "app", (999, 5, 0o400)),
+        (1000, 0o600, "1000:1000", (1000, 5, 0o600)),
+        (1000, 0o600, "app", (0, 0, 0o444)),
+        (999, 0o644, "999", (0, 0, 0o444)),
+    ],
+)
+def test_a_private_secret_keeps_an_owner_that_is_meant_for_the_container(
+    project: Project, monkeypatch: pytest.MonkeyPatch, owner: int, mode: int, user: str, expected: tuple[int, ...]
+) -> None:
+    monkeypatch.setenv("SUDO_UID", "1000")
+    os.chown(project.directory / "conf/a", owner, 5)
+    (project.directory / "conf/a").chmod(mode)
+    project.deploy(f"secrets: [key], user: '{user}'", "secrets: {key: {file: conf/a}}")
+    assert [(file.uid, file.gid, file.mode) for file in project.web.files] == [expected]
+
+
+def test_a_read_only_path_that_exists_nowhere_is_an_empty_directory(project: Project) -> None:
+    absent, volumes = [str(project.directory / "gone")], "volumes: ['./gone:/a:ro', '/a/cache', './theirs:/b:ro']"
+    assert "./gone exists neither here nor on a host" in project.deploy(volumes, absent_paths=absent)
+    assert (list(entries(project.web.mounts[0])), project.web.mounts[2].beside) == ([".", "cache"], "")
 
 
 def test_a_directory_is_uploaded_with_modes_and_symlinks_but_without_timestamps(project: Project) -> None:

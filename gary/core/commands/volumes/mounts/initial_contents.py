@@ -78,6 +78,7 @@ class MountPlan:
     - ``adopted``: the slots that get anonymous volumes in a take-over.
     - ``homes``: the slots that must start on a host that already has their paths.
     - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
+    - ``absent_paths``: see ``absent_paths``.
     - ``needless``: the writable mounts that the client can skip uploading.
     - ``edits``: what becomes of the user's edits of those that are already deployed.
     - ``waiting``: the services that cannot fail over as their file asks.
@@ -95,6 +96,7 @@ class MountPlan:
     warnings: list[str] = field(default_factory=list)
     adopted: list[Slot] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
+    absent_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
     edits: EditPlan = field(default_factory=EditPlan)
     waiting: set[str] = field(default_factory=set)
@@ -184,6 +186,24 @@ def report_host_paths(state: State, given: Spec, spec: Spec, plan: MountPlan) ->
         for mount in service.mounts
         if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
     ]
+
+
+def absent_paths(state: State, spec: Spec, found: PathSearchResult) -> list[str]:
+    """Return the read-only host paths that no host has, and for which the client may upload an empty directory.
+
+    A host that is down may have a new path. That does not matter if the service has been reading an upload there.
+    """
+    creatable = {directory.path for directory in spec.new_directories if directory.may_create}
+    uploaded = {(name, mount.target) for name, each in state.services.items() for mount in each.mounts if mount.payload}
+    return sorted(
+        {
+            mount.source
+            for service in spec.services
+            for mount in service.mounts
+            if mount.read_only and mount.source in found.lacking and mount.source not in found.imprints
+            if mount.source in creatable or (service.name, mount.target) in uploaded
+        }
+    )
 
 
 def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
