@@ -307,6 +307,7 @@ class MemoryEngine:
             anonymous_volumes=volumes,
             exposed=exposed,
             hostname=hostname,
+            network_owner=service.network_mode.partition("container:")[2],
             command=(*(service.entrypoint or ()), *(service.command or ())),
         )
         record = self._records[id] = _Record(container, service, behaviour)

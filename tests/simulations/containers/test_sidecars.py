@@ -83,3 +83,21 @@ def test_status_names_the_replica_that_a_sidecar_waits_for() -> None:
     cluster.run(10.0)
     assert cluster.running() == {}
     assert "it waits for vpn/1 to run on this host" in repr(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
+
+
+@pytest.mark.parametrize("event", ["crash", "reboot"])
+def test_a_sidecar_keeps_its_container_when_its_owner_starts_again(event: str) -> None:
+    cluster = settled(cluster_of(1, 1), Spec("shop", (replace(APP, replicas=1), replace(VPN, replicas=1))))
+    (host,) = cluster.hosts
+    app, vpn = host.engine.present(cluster.clock.now)
+    for _ in range(2):
+        ended_at = cluster.clock.now
+        if event == "crash":
+            host.engine.crash(vpn.id, ended_at)
+        else:
+            cluster.kill(host)
+            cluster.start(host)
+        cluster.run(20.0)
+        present = host.engine.present(cluster.clock.now)
+        assert [(each.id, each.started_at_s > ended_at) for each in present] == [(app.id, True), (vpn.id, True)]
+        assert (pairs(cluster), growth(cluster, 10.0)) == (1, [])

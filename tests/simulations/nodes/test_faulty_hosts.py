@@ -155,11 +155,11 @@ def test_a_canary_that_never_works_is_ignored_once_a_restart_succeeds() -> None:
     (host,) = cluster.hosts
     host.canary_error = "not on this engine"
     for limit_s in (HEALTH_DOUBT_S_MAX + 80.0, 10.0):
-        (sick,) = cluster.started()
+        ((sick, started_at_s),) = cluster.started().items()
         host.engine.set_health(sick, Health.UNHEALTHY)
         cluster.run(limit_s)
         assert runs(cluster, 1)
-        assert sick not in cluster.started()
+        assert cluster.started()[sick] > started_at_s
     assert len(events(host)) == 2
 
 

@@ -21,7 +21,7 @@ from gary.core.deployments.networks.attachments import NetworkAttachments, netwo
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_believed_healthy, is_wanted, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.volumes.home_nodes import home_of, network_owner
+from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 
@@ -118,13 +118,12 @@ class KeptContainers:
         return stated if container is None else replace(stated, old_run=run_mark(container))
 
     def with_owner(self, state: State, stated: Promise, container: Container) -> Promise:
-        """Restart a sidecar that is in the network of its owner's old run. Otherwise it would be replaced."""
+        """Restart a sidecar that is in the network of an earlier run of its owner. Otherwise it would be replaced."""
         service = state.versions.promised(stated)
-        owner = state.promise(stated.node, network_owner(state, stated.slot, service))
-        if service is None or owner is None or not owner.old_run:
+        if service is None or not container.network_owner:
             return stated
         attached = network_attachments(self._id, self._node, state, stated.slot, service)
-        if not attached.outdates(container) or owner.old_run not in (container.labels.wiring, stated.wiring):
+        if attached.owner is None or attached.owner.id != container.network_owner or not attached.outdates(container):
             return stated
         return replace(stated, old_run=run_mark(container), wiring=attached.label)
 

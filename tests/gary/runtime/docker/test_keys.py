@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from gary.compose import load
-from gary.runtime.base import StartRequest
+from gary.runtime.base import KeepingRuntime, StartRequest
 from gary.runtime.docker import container_config
 from gary.runtime.docker.container_config import pre_stop_label
-from gary.runtime.errors import ImageMissing, LogUnreadable, StartRefused
+from gary.runtime.errors import ImageMissing, LogUnreadable, PortTaken, StartRefused
 from gary.runtime.testing import Bench, written
 from gary.spec.platforms import architecture
 from tests.engines.engines import IMAGE, Engine
@@ -208,6 +208,20 @@ async def test_hooks_run_after_the_start_and_before_the_stop_by_any_agent(bench:
     with pytest.raises(StartRefused, match="post_start failed: false exited with code 1"):
         await runtime.start(request(bench, post_start=[{"command": "false"}]))
     assert not await runtime.containers(bench.node)
+
+
+async def test_a_container_that_finds_its_port_taken_is_kept_with_its_network(bench: Bench) -> None:
+    runtime = bench.open()
+    first, second = (request(bench, i, network_mode="bridge", ports=["9099:80"], stop_signal="KILL") for i in range(2))
+    kept = await runtime.start(first)
+    assert isinstance(runtime, KeepingRuntime)
+    await runtime.halt(kept.id, 0)
+    rival = await runtime.start(second)
+    with pytest.raises(PortTaken):
+        await runtime.start(first)
+    await runtime.stop(rival.id, 0)
+    again = await runtime.start(first)
+    assert (again.id, again.ports) == (kept.id, kept.ports)
 
 
 async def test_a_label_cannot_supply_a_hook(bench: Bench, tmp_path: Path) -> None:
