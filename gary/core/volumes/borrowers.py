@@ -79,7 +79,7 @@ class Borrowers:
         self._node = here
         self._applications: dict[DeploymentId, _Application] = {}
         self._readers: set[DeploymentId] = set()
-        """The applications that read data which none of their services writes."""
+        """The applications with data that ``lacks_owner``."""
         self._lenders: dict[DeploymentId, set[DeploymentId]] = {}
         """The lenders of each application that has any."""
 
@@ -121,7 +121,7 @@ class Borrowers:
             self._lenders.pop(gone, None)
             self._readers.discard(gone)
         data = {} if state.drill else named_data(state.spec)
-        if any(each.may_be_borrowed and not each.writers for each in data.values()):
+        if any(each.lacks_owner for each in data.values()):
             self._readers.add(id)
         self._applications[id] = _Application(state.spec, data, settled=None if known is None else known.settled)
         return self._applications[id]
@@ -152,7 +152,7 @@ class Borrowers:
         for reader in filter(None, map(here.deployments.get, sorted(self._readers))):
             for data in self._applications[reader.id].data.values():
                 state = reader.state
-                if data.writers or not data.may_be_borrowed or not is_within(data.name, name) or loan_of(state, data):
+                if not data.lacks_owner or not is_within(data.name, name) or loan_of(state, data):
                     continue
                 is_free = {node_of(state, data), *nodes_of_other_data(state, data)} <= {"", here.node}
                 room = here.advertising.room()

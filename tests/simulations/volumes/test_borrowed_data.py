@@ -29,7 +29,7 @@ def front(mount=OWN, **more):
 
 def mail(*mounts, **more):
     partition = Partition.HEAL if all(mount.read_only for mount in mounts) else Partition.HOLD
-    return Spec("mail", (Service("smtp", image="smtp", mounts=mounts, partition=partition, **more),))
+    return Spec("mail", (Service("smtp", image="smtp", mounts=mounts, **{"partition": partition, **more}),))
 
 
 def on(host):
@@ -112,8 +112,11 @@ def test_a_stopped_user_starts_where_the_data_has_moved(own, theirs):
     assert world.starts(former) == 1
 
 
-def test_a_running_reader_follows_each_move_without_a_gap_and_is_then_idle():
-    world = World(front(), mail(EXTERNAL))
+@pytest.mark.parametrize(
+    ("own", "theirs"), [(OWN, EXTERNAL), pytest.param(PATH, INSIDE, marks=long)], ids=["volume", "directory"]
+)
+def test_a_running_reader_follows_each_move_without_a_gap_and_is_then_idle(own, theirs):
+    world = World(front(own), mail(theirs))
     for target in (world.other(), world.home):
         world.ask("move", app="front", slot="proxy/1", to=target.name)
 
@@ -169,6 +172,18 @@ def test_a_stopped_reader_asks_before_it_starts_on_a_host_that_has_left_the_lend
     world.switch("start")
     world.wait_together()
     assert world.starts(former) == 1
+
+
+@long
+@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.HEAL])
+def test_a_running_writer_blocks_a_move_and_follows_a_release(partition):
+    world = World(front(), mail(WRITTEN, partition=partition))
+    assert world.hosts("smtp/1") == [world.home]
+    assert "uses its data too" in world.refusal("move", app="front", slot="proxy/1")
+    target = world.other()
+    world.ask("release", app="front", slot="proxy/1", to=target.name)
+    world.wait(lambda: world.hosts("proxy/1") == [target])
+    world.wait_together()
 
 
 @long

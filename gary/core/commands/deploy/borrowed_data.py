@@ -33,7 +33,7 @@ async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hos
     """Ask who else uses the data of ``spec``. What the application already writes is on one of its members."""
     id, before = here.enrolment.id_of(spec.name), named_data(state.spec)
     sought = {
-        name: old is None or not old.writers or data.is_replicated > old.is_replicated
+        name: old is None or not old.is_lasting or data.is_replicated > old.is_replicated
         for name, data in named_data(spec).items()
         if (old := before.get(name)) is None
         or data.is_replicated > old.is_replicated
@@ -76,7 +76,7 @@ class OtherUsers:
             if data.is_replicated:
                 self._check_unshared(coming, data, uses)
             elif data.is_lasting and self._is_new(data) and all(each.name != data.key for each in plan.loans):
-                readers = sorted({use.node for use in uses if not use.writes and not use.lender})
+                readers = sorted({use.node for use in uses if not use.is_lasting and not use.lender})
                 self._join_readers(with_locations(coming, plan.locations), data, readers, plan)
 
     def _shared(self, spec: Spec) -> Iterator[tuple[State, NamedData]]:
@@ -95,7 +95,7 @@ class OtherUsers:
         writers = [use for use in self.uses[data.name] if use.writes and use.covers and use.node]
         followed = {self.id, *(use.deployment for use in writers)}
         writers = [use for use in writers if use.lender not in followed and (use.is_lasting or not data.writers)]
-        if data.writers:
+        if data.is_lasting:
             writers = self._with_same_data(coming, data, writers)
         reachable = {use.node: use for use in reversed(writers) if self._reaches(coming, data, use.node)}
         if not self._is_new(data) and data.is_path:
@@ -136,9 +136,9 @@ class OtherUsers:
             node = next((each for each in readers if can_run(services, each, self.hosts)), "")
             if node and not used and not self.hosts.have_homes:
                 plan.homes |= {slot: node for slot in groups[0] if coming.data.has_data(slot)}
-                plan.notes.append(f"another application reads {data.name} on {self.hosts.name(node)}, so it goes there")
+                plan.notes.append(f"another application uses {data.name} on {self.hosts.name(node)}, so it goes there")
             elif used.isdisjoint(readers) and not data.is_path and not self.hosts.have_homes:
-                self._check_may_be_apart(coming, data, "reads", readers[0])
+                self._check_may_be_apart(coming, data, "uses", readers[0])
 
     def _check_may_be_apart(self, coming: State, data: NamedData, verb: str, node: NodeId) -> None:
         cause = (

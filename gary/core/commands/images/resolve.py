@@ -73,7 +73,7 @@ async def resolve(
     if deployment is not None:
         check_name_available(deployment, spec, command)
     if command.operation is ops.RESOLVE and not (deployment and deployment.state.drill):
-        await check_network_names(here, command, deployment and deployment.state.spec, spec)
+        await check_network_names(here, command, None if deployment is None else deployment.state.spec, spec)
     image_requests = _image_requests(here, spec, deployment)
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.send)

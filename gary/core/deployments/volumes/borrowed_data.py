@@ -49,11 +49,15 @@ class NamedData:
 
     @property
     def may_be_borrowed(self) -> bool:
-        """Whether all replicas mean one copy, which is neither uploaded, replicated nor disposable."""
+        """Whether all replicas mean one copy, which is neither uploaded nor replicated."""
         has_own_copies = any(each.replicas > 1 and not each.share_data for each in self.writers)
         is_spread = any(each.replicas > each.replicas_per_node_max > 0 for each in self.services)
-        is_unfit = has_own_copies or is_spread or self.is_relative or self.is_replicated
-        return not is_unfit and all(map(has_home, self.writers))
+        return not (has_own_copies or is_spread or self.is_relative or self.is_replicated)
+
+    @property
+    def lacks_owner(self) -> bool:
+        """Whether another application may become its lender: this one only reads it, or would give up its copy."""
+        return self.may_be_borrowed and not self.is_lasting and (self.is_explicit or not self.writers)
 
 
 def named_data(spec: Spec | None) -> dict[str, NamedData]:
@@ -83,7 +87,7 @@ def named_data(spec: Spec | None) -> dict[str, NamedData]:
 def places_of(state: State, view: ClusterView, data: NamedData) -> Iterator[Location]:
     """Yield where each replica index uses ``data``: as recorded, or else where its container is."""
     services, locations = data.writers or data.services, state.data.locations
-    has_records = data.is_lasting or not data.writers
+    has_records = data.is_lasting or not data.writers or loan_of(state, data)
     slots: dict[str, Slot] = {"1": f"{services[0].name}/1"}
     slots |= {index_of(slot): slot for slot in slots_using(state, services) if index_of(slot).isdecimal()}
     for index, slot in sorted(slots.items()):
@@ -158,4 +162,4 @@ def must_follow(state: State, view: ClusterView, data: NamedData, loan: Location
     own = node_of(state, data)
     if not lenders_node or (lenders_node == loan.node and (own == loan.node or loan.node not in view.alive)):
         return False
-    return not data.writers or own in ("", loan.node, lenders_node)
+    return not data.is_lasting or own in ("", loan.node, lenders_node)

@@ -132,6 +132,8 @@ class VolumeLocations:
         for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
             self._claims.setdefault(claim.index, []).append(claim)
         self._caches.update(self._paths_on_other_hosts(state, proven))
+        self._borrowed = {claim.name for claim in state.located if claim.lender}
+        self._caches -= self._borrowed
 
     def _paths_on_other_hosts(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> Iterator[str]:
         """Yield the formerly written paths that Gary 0.14 has let a service read on a host that has its own copy."""
@@ -160,9 +162,11 @@ class VolumeLocations:
         return [source.removeprefix(self._prefix) for source in mounted]
 
     def names_used(self, service: Service) -> list[str]:
-        """Return the data that the service must find. What a service without a home node writes is only a cache."""
+        """Return the data that the service must find. What one without a home node writes is a cache, unless lent."""
         read = [name for name in self.names(sources(service, read_only=True)) if name not in self._caches]
-        return [*self.names(sources(service)), *read] if has_home(service) else read
+        if has_home(service):
+            return [*self.names(sources(service)), *read]
+        return [*sorted(self._borrowed & {*self.names(sources(service))}), *read] if self._borrowed else read
 
     def is_written(self, name: str) -> bool:
         return any(name in written for written in self._written.values())

@@ -24,9 +24,8 @@ def borrowable(service):
     return [name for name, data in named_data(Spec("mail", (service,))).items() if data.may_be_borrowed]
 
 
-def test_only_one_lasting_copy_can_be_borrowed():
+def test_only_a_single_copy_can_be_borrowed():
     assert borrowable(WRITER) == borrowable(replace(READER, replicas=3)) == ["front_certs"]
-    assert not borrowable(replace(WRITER, partition=Partition.HEAL))
     assert not borrowable(replace(WRITER, replicas=2))
     assert not borrowable(replace(READER, replicas=2, replicas_per_node_max=1))
     assert not borrowable(replace(READER, mode=Mode.GLOBAL))
