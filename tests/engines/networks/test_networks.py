@@ -80,9 +80,10 @@ def test_a_sidecar_answers_at_the_fixed_address_of_its_owner_and_at_the_entry(
     assert "search gary.internal shop.test" in client.run("cat", "/etc/resolv.conf")
 
     before = {container.slot: container.id for container in second.running()}
+    started_at = second.engine.started_at(before["app/1"])
     second.engine.ask("POST", f"/containers/{before['vpn/1']}/kill")
     hosts.eventually(
-        lambda: before["app/1"] not in [container.id for container in second.running()] and is_answered(),
+        lambda: second.engine.started_at(before["app/1"]) != started_at and is_answered(),
         DEPLOY_TIMEOUT_S,
         "the sidecar answers in its owner's new network namespace",
     )
