@@ -12,6 +12,7 @@ from typing import Final
 
 from gary.cli.exit_codes import BadInput
 from gary.cli.output.sizes import format_size
+from gary.cli.terminal import print_stderr
 from gary.cli.uploads.secret_values import value
 from gary.compose import Build, values
 from gary.compose.errors import InvalidValue, Problems
@@ -35,6 +36,15 @@ def check(builds: Sequence[Build]) -> None:
             problems.add(build.place, reason, "Make it readable, or add it to .dockerignore")
     if problems.errors:
         raise BadInput("invalid build configuration; nothing was built or deployed", tuple(map(str, problems.errors)))
+
+
+def without_missing_sources(builds: Sequence[Build]) -> tuple[Build, ...]:
+    """Leave out the named images whose Dockerfile is missing. Compose pulls those, so their users have no sources."""
+    named = (build for build in builds if build.is_named and not build.is_forced)
+    missing = [build for build in named if (file := dockerfile(build)) and not os.path.lexists(file)]
+    for build in missing:
+        print_stderr(f"note: {build.service} has no Dockerfile here, so {build.image} is used without a build")
+    return tuple(build for build in builds if build not in missing)
 
 
 def dockerfile(build: Build) -> Path | None:

@@ -49,6 +49,10 @@ def prepare_artifacts(
     names = {service.image for service in by_tag if service.image and service.runtime is not RuntimeName.PROCESS}
     unused = {service.image for service in spec.services} - {service.image for service in by_tag}
     application = replace(application, builds=tuple(each for each in application.builds if each.image not in unused))
+    if build is None and any(each.is_named for each in application.builds):
+        from gary.cli.images.build_contexts import without_missing_sources
+
+        application = replace(application, builds=without_missing_sources(application.builds))
     certain = {planned.image for planned in build_plans.due(application, names, asked=build)}
     sought = sorted(names - certain)
     if (local_images := images_from_agent(agent, spec.name, sought)) is None:
