@@ -79,7 +79,7 @@ def warning_lines(app: str, row: LeftEdits, copy: OwnCopy) -> list[str]:
     if row["cause"] not in _COPYABLE:
         return lines
     if is_file:
-        command = shell_command("gary exec {} dd of={} < {}", slot, row["target"], copy.source)
+        command = shell_command("gary exec {} -i -- dd of={} < {}", slot, row["target"], copy.source)
         return [*lines, f"If it is no database, and the service's version may be overwritten, run: {command}"]
     if not shown or any(edit["is_conflict"] for _, edit in shown):
         command = shell_command("gary cp {}/FILE {}:{}/FILE", copy.source, slot, row["target"].rstrip("/"))

@@ -210,7 +210,7 @@ def test_a_file_that_changes_or_cannot_be_read_is_named_in_the_error(tmp_path: P
         list(packed(tree, {}))
 
 
-def left_edits(*edits: tuple[str, str, bool], cause: str = "written") -> dict[str, object]:
+def left_edits(*edits: tuple[str, str, bool], cause: str = "written") -> dict[str, Any]:
     rows = [{"name": name, "change": change, "is_conflict": is_conflict} for name, change, is_conflict in edits]
     row = {"path": "conf", "node_name": "b", "cause": cause, "reason": "why", "slot": "web/1", "target": "/etc/app"}
     return {"hosts": [{**row, "count": len(rows), "edits": rows}]}
@@ -250,3 +250,10 @@ def test_a_writable_mount_inside_another_is_no_edit_of_the_outer_one(project: Pr
     project.deploy(volumes, updated_mounts=["conf"])
     assert (project.web.mounts[0].imprint, list(entries(project.web.mounts[0]))) == (first.imprint, [".", "a"])
     assert "sub/b" in entries(first)
+
+
+def test_the_command_for_a_single_file_passes_its_contents_on(project: Project) -> None:
+    (row,) = left_edits((".", "changed", True))["hosts"]
+    project.agent.commands.answers["left_edits"] = {"hosts": [{**row, "path": "conf/a"}]}
+    output = project.deploy("volumes: ['./conf/a:/etc/app']", seeds_needless=["conf/a"], kept_mounts=["conf/a"])
+    assert f"exec shop/web/1 -i -- dd of=/etc/app < {project.directory}/conf/a" in output
