@@ -1,6 +1,7 @@
 """Services that need each other's host are placed, moved and failed over together."""
 
 import json
+import random
 
 import pytest
 
@@ -229,3 +230,46 @@ def test_a_deploy_that_adds_a_tie_takes_no_loopback_port_from_its_host():
     it.up(shop(web=web, a=HOST))
     assert it.settles_on_one_host()
     assert it.hosts() == {one.name}
+
+
+def test_the_status_says_that_a_replica_stays_with_its_data_only_if_it_has_written_some():
+    it = Tied()
+    for host in it.cluster.hosts:
+        host.engine.behave("db", Behaviour(refusal="cannot connect to the log collector"))
+    it.cluster.deploy(it.cluster.hosts[0], shop(log=LOG, db=mounts("data:/data", **LOGGED)))
+    it.cluster.run(30.0)
+    assert "its data" not in run_gary(it.cluster, it.cluster.hosts[0], "status", "shop")[1]
+    it.lose_host_of("log")
+    details = {row["slot"]: row["detail"] for row in it.ask("status")["missing"]}
+    assert details["log/1"].endswith("because it must run with db/1")
+
+
+def test_a_replica_that_cannot_join_the_others_keeps_running_and_is_reported():
+    it = Tied()
+    one, two = it.cluster.hosts[:2]
+    it.up(shop(log={**LOG, **on(one)}, web=on(two)))
+    it.cluster.post(one, "drain", {})
+    it.cluster.deploy(two, shop(log={**LOG, **on(one), "x-gary": {"partition": "hold"}}, web=LOGGED))
+    it.cluster.run(30.0)
+    assert len(it.cluster.running()) == 2
+    assert "the replicas that it is tied to are on" in run_gary(it.cluster, two, "status", "shop")[1]
+
+
+@pytest.mark.parametrize("seed", [1, *map(soak, range(2, 21))])
+def test_tied_services_are_together_after_any_faults(seed):
+    it, rng = Tied(4, seed), random.Random(seed)
+    cluster = it.cluster
+    it.up(shop(**PAGES["job"], log=LOG, api=mounts("site:/site:ro", **LOGGED, deploy={"replicas": 2})))
+    for _ in range(6):
+        host = rng.choice([host for host in cluster.hosts if host.name in it.hosts()] or cluster.hosts)
+        fault = rng.choice([cluster.kill, cluster.cut, cluster.restart])
+        fault(host)
+        cluster.run(rng.uniform(5.0, 25.0))
+        cluster.heal()
+        if host.agent is None:
+            cluster.start(host)
+        cluster.run(rng.uniform(0.0, 10.0))
+    cluster.run(20.0)
+    assert it.settles_on_one_host()
+    assert len(cluster.running()) == 4
+    assert it.host_of("web").name in dict(it.runs.values())

@@ -15,7 +15,7 @@ from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
 from gary.core.deployments.volumes.data_mounts import uncopied_data
-from gary.core.deployments.volumes.data_places import where
+from gary.core.deployments.volumes.data_places import data_nodes, tied_to_data
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model import frozen_text
 from gary.model.identity import NodeId, Slot, service_of
@@ -159,15 +159,22 @@ def missing(
     reports: Mapping[NodeId, ReportReply],
     state: State,
 ) -> list[MissingRow]:
-    """Return a status row for each unassigned or failing replica, with the reasons why nodes declined it."""
+    """Return a status row for each unassigned, failing or misplaced replica, with the reasons why nodes declined it."""
     found: list[MissingRow] = []
     replicated = replicated_slots(state)
     for slot, assignment in situation.items():
         holder = assignment.holder
-        if holder is not None and (holder.state is not PromiseState.FAILING or holder.is_slow_to_start):
+        is_apart = assignment.replaceable and bool(assignment.places and slots_on_same_host(state, slot))
+        if (
+            holder is not None
+            and not is_apart
+            and (holder.state is not PromiseState.FAILING or holder.is_slow_to_start)
+        ):
             continue
-        declined = refusals(slot, reports)
-        if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
+        declined, where = refusals(slot, reports), ", ".join(map(names, sorted(assignment.places)))
+        if holder is not None and is_apart:
+            detail = f"it runs on {names(holder.node)}, but the replicas that it is tied to are on {where}"
+        elif assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
             detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
         elif assignment.holder is not None and assignment.holder.reason_code is ReasonCode.STOPPED_BY_HAND:
             detail = f"{assignment.holder.reason}; {start_advice(state, slot)}"
@@ -175,21 +182,22 @@ def missing(
             detail = assignment.holder.reason or "the replica is failing"
             if (
                 assignment.places
-                and _has_run_with_data(state, assignment.holder)
+                and data_nodes(state, (slot,))
+                and not assignment.holder.has_failed_to_start
                 and slot not in replicated
                 and service_of(slot) not in job_json.names(state)  # Another host would not help a failed migration.
                 and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
             ):
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
         elif assignment.held and slot in replicated:
-            where = ", ".join(map(names, sorted(assignment.places)))
             detail = f"waiting for {where}, which has the replica's data"
             if (group := group_with(state, slot)) and group.mode is not Partition.HOLD:
                 detail += ", or for a failover to a copy"
             if uncopied := uncopied_data(map(state.service, (slot, *slots_on_same_host(state, slot)))):
                 detail += f"; {uncopied}, so it may be EMPTY on another host"
+        elif assignment.held and (others := tied_to_data(state, slot)):
+            detail = f"waiting for {where}, because it must run with {', '.join(others)}"
         elif assignment.held:
-            where = ", ".join(map(names, sorted(assignment.places)))
             detail = (
                 f"waiting for {where}, which has the replica's data; only if that host is permanently lost: 'gary "
                 f"release' starts {slot} EMPTY on another host"
@@ -209,9 +217,3 @@ def refusals(slot: Slot, reports: Mapping[NodeId, ReportReply]) -> dict[str, int
     """
     counts = (dict(member.get("declined", {}).get(slot, {})) for member in reports.values())
     return max(counts, key=lambda declined: sum(declined.values()), default={})
-
-
-def _has_run_with_data(state: State, promise: Promise) -> bool:
-    """A slot gets its home before its first start, and a tie can bind one that has no data."""
-    has_run = promise.once_healthy or promise.reason_code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY)
-    return has_run and bool(where(state, promise.slot))

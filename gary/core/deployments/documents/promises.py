@@ -63,6 +63,12 @@ class Promise:
         return self.state is PromiseState.FAILING and self.reason_code is ReasonCode.STARTED
 
     @property
+    def has_failed_to_start(self) -> bool:
+        """Whether the slot is failing, and nothing shows that its program has ever run."""
+        has_run = self.once_healthy or self.reason_code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY, ReasonCode.STARTED)
+        return self.state is PromiseState.FAILING and not has_run
+
+    @property
     def precedence(self) -> tuple[int, int, int, str]:
         """The sort key for competing promises on one slot. The higher generation wins, then the lower claim."""
         clock, author, _ = self.generation.order

@@ -35,6 +35,7 @@ from gary.core.deployments.status.full_networks import missing_subnets, missing_
 from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.deployments.status.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.status.zone_risks import zone_risks
+from gary.core.deployments.volumes.data_places import tied_to_data
 from gary.core.deployments.volumes.home_nodes import is_stateful
 from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
@@ -444,6 +445,8 @@ def _of_held_replica(
     # A release starts the service without data, so it must not be suggested while there is a copy or a home.
     if any((group.has_copies or group.may_home_serve) and assignment.slot in group.slots for group in groups):
         return
+    if tied_to_data(state, assignment.slot):
+        return  # It starts with the slots that have the data, and they have the problem.
     name, hosts = f"{state.name}/{assignment.slot}", ", ".join(map(names, sorted(assignment.places)))
     entries = (state.data.group_entries.get(group.id) for group in groups if assignment.slot in group.slots)
     holders = " or ".join(sorted(names(node) for entry in entries if entry for node in entry.record.holders))

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.home_nodes import home_of, may_have_written
+from gary.core.deployments.volumes.home_nodes import home_of, may_have_written, slots_on_same_host
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.caches import has_only_anonymous_data
@@ -44,6 +44,11 @@ def where(state: State, slot: Slot) -> tuple[NodeId, ...]:
 def data_nodes(state: State, slots: Iterable[Slot]) -> dict[Slot, NodeId]:
     """Return the node that each of ``slots`` follows because of its data, for those that have any."""
     return {slot: nodes[0] for slot in slots if (nodes := where(state, slot))}
+
+
+def tied_to_data(state: State, slot: Slot) -> list[Slot]:
+    """Return the slots whose data keeps ``slot`` on a node through a tie; empty if it has data itself."""
+    return [] if where(state, slot) else list(data_nodes(state, slots_on_same_host(state, slot)))
 
 
 def volume_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
