@@ -290,7 +290,8 @@ def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) ->
     if not node or not writes_data(state, own):
         return None
     is_serving = own.state is PromiseState.HEALTHY and (state.versions.is_current(own) or node not in view.alive)
-    return None if is_serving else Withdrawal(DATA_ELSEWHERE, node)
+    is_borrowed = any(claim.lender for claim in state.data.locations.needed_by(own.slot))  # Its writes would be lost.
+    return None if is_serving and not is_borrowed else Withdrawal(DATA_ELSEWHERE, node)
 
 
 def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
