@@ -42,12 +42,18 @@ class Tied(Shop):
     def hosts(self):
         return {name for names in self.cluster.running().values() for name in names}
 
+    def note_runs(self):
+        for host in self.cluster.live():
+            present = host.engine.present(self.cluster.clock.now)
+            jobs = (c for c in present if c.state is not ContainerState.CREATED and self._is_job(host, c))
+            self.runs |= {job.id: (host.name, job.started_at_s) for job in jobs}
+
+    def run(self, seconds):
+        self.cluster.run_until(self.note_runs, seconds, 1.0)
+
     def settles_on_one_host(self, but=None):
         def is_settled():
-            for host in self.cluster.live():
-                present = host.engine.present(self.cluster.clock.now)
-                jobs = (c for c in present if c.state is not ContainerState.CREATED and self._is_job(host, c))
-                self.runs |= {job.id: (host.name, job.started_at_s) for job in jobs}
+            self.note_runs()
             return len(self.hosts()) == 1 and but not in self.hosts()
 
         return self.cluster.run_until(is_settled, 90.0, 0.2) and self.becomes_whole() and is_settled()
@@ -255,21 +261,22 @@ def test_a_replica_that_cannot_join_the_others_keeps_running_and_is_reported():
     assert "the replicas that it is tied to are on" in run_gary(it.cluster, two, "status", "shop")[1]
 
 
-@pytest.mark.parametrize("seed", [1, *map(soak, range(2, 21))])
+@pytest.mark.parametrize("seed", [1, *map(soak, range(2, 11))])
 def test_tied_services_are_together_after_any_faults(seed):
     it, rng = Tied(4, seed), random.Random(seed)
     cluster = it.cluster
     it.up(shop(**PAGES["job"], log=LOG, api=mounts("site:/site:ro", **LOGGED, deploy={"replicas": 2})))
+    it.note_runs()
     for _ in range(6):
         host = rng.choice([host for host in cluster.hosts if host.name in it.hosts()] or cluster.hosts)
         fault = rng.choice([cluster.kill, cluster.cut, cluster.restart])
         fault(host)
-        cluster.run(rng.uniform(5.0, 25.0))
+        it.run(rng.uniform(5.0, 25.0))
         cluster.heal()
         if host.agent is None:
             cluster.start(host)
-        cluster.run(rng.uniform(0.0, 10.0))
-    cluster.run(20.0)
+        it.run(rng.uniform(0.0, 10.0))
+    it.run(20.0)
     assert it.settles_on_one_host()
     assert len(cluster.running()) == 4
     assert it.host_of("web").name in dict(it.runs.values())

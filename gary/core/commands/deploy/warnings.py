@@ -187,7 +187,7 @@ def _why_bound_by_data(service: Service, new: Set[str]) -> str:
     if not files and not trees:
         return causes[0]
     # A service without writable mounts fails over by default.
-    gain = "it can fail over" if len(files + trees) == len(sources) else "each deploy uploads your version"
+    gain = "it can fail over" if len(files + trees) == len(sources) else "no write keeps your edits out"
     return f"{' and '.join(causes)}; if it only reads {listed(files + trees)}, add ':ro' so that {gain}"
 
 

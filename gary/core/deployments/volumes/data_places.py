@@ -48,7 +48,9 @@ def data_nodes(state: State, slots: Iterable[Slot]) -> dict[Slot, NodeId]:
 
 def tied_to_data(state: State, slot: Slot) -> list[Slot]:
     """Return the slots whose data keeps ``slot`` on a node through a tie; empty if it has data itself."""
-    return [] if where(state, slot) else list(data_nodes(state, slots_on_same_host(state, slot)))
+    together = (slot, *slots_on_same_host(state, slot))
+    with_data = [each for each in together if state.data.has_data(each) or where(state, each)]
+    return [] if slot in with_data else with_data
 
 
 def volume_nodes(state: State, slot: Slot) -> frozenset[NodeId]:

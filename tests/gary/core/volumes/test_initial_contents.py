@@ -76,7 +76,7 @@ def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node:
         (
             (Mount(MountType.VOLUME, "rows", "/rows"),),
             "its data is on that host (rows) and it may write to ./db; "
-            "if it only reads ./db, add ':ro' so that each deploy uploads your version",
+            "if it only reads ./db, add ':ro' so that no write keeps your edits out",
         ),
     ],
 )
