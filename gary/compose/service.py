@@ -517,8 +517,11 @@ def _healthcheck(entries: Entries, problems: Problems) -> dict[str, Any]:
     }
     written = _simple(own, readers, problems)
     check = Healthcheck(**written)
+    if check.test[:1] == ("NONE",):
+        return {"healthcheck": Healthcheck(test=("NONE",))}
     if check.test:
-        return {"healthcheck": Healthcheck(test=("NONE",)) if check.test[0] == "NONE" else check}
+        omitted = sorted({"interval_s", "retries", "timeout_s"} - written.keys())
+        return {"healthcheck": check, "healthcheck_defaults": tuple(omitted)}
     defaults = sorted(field for field, value in written.items() if value and value == getattr(Healthcheck(), field))
     return {"healthcheck": check, "healthcheck_defaults": tuple(defaults)}
 

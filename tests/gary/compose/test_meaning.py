@@ -171,7 +171,10 @@ PLAIN = Service("web", image="nginx", restart=RestartPolicy(RestartCondition.ON_
         ("network_mode: host\nports: [80]", {"network_mode": "host", "ports": (Port(80, host=80),)}),
         ("user: 1000:1000\nworking_dir: /srv", {"user": "1000:1000", "working_dir": "/srv"}),
         ("user: 1000", {"user": "1000"}),
-        ("healthcheck: {test: curl -f localhost}", {"healthcheck": Healthcheck(("CMD-SHELL", "curl -f localhost"))}),
+        (
+            "healthcheck: {test: curl -f localhost, retries: 3, timeout: 30s}",
+            {"healthcheck": Healthcheck(("CMD-SHELL", "curl -f localhost")), "healthcheck_defaults": ("interval_s",)},
+        ),
         (
             "healthcheck: {test: [CMD, x], interval: 1m30s, timeout: 500ms, retries: 5, start_period: 2s, "
             "start_interval: 1s}",
