@@ -24,7 +24,8 @@ def test_both_syntaxes_are_read_and_a_service_that_must_complete_is_not_restarte
     db, migrate, web = load(HERE, {}, text=FILE).services
     assert migrate.depends_on == (Dependency("db"),)
     assert set(web.depends_on) == {Dependency("db", Condition.HEALTHY), Dependency("migrate", Condition.COMPLETED)}
-    assert (db.restart.condition, migrate.restart.condition) == (RestartCondition.ANY, RestartCondition.NONE)
+    assert db.restart.condition is RestartCondition.ON_FAILURE
+    assert migrate.restart.condition is RestartCondition.NONE
 
 
 def test_an_update_replaces_only_the_dependents_with_restart_true() -> None:
