@@ -22,7 +22,7 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.deployments.volumes.data_mounts import data_without_writer
-from gary.core.deployments.volumes.data_places import data_names, stopped_slots, stored_data, volume_nodes
+from gary.core.deployments.volumes.data_places import data_names, data_nodes, stopped_slots, stored_data, volume_nodes
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.home_records import release, released_with
 from gary.core.deployments.volumes.run_volumes import run_data_on
@@ -82,6 +82,9 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
         "left": _data_left_behind(here, state, (slot, *sharing)),
     }
     notes = [f"this also releases the data of {listed(sharing)}, which is shared with {slot}"] if sharing else []
+    tied = data_nodes(state, (other for other in slots_on_same_host(state, slot) if other not in sharing))
+    if waiting := [other for other, node in tied.items() if node != to and state.data.has_data(other)]:
+        notes.append(f"{slot} must run with {listed(waiting)}, whose data is not released; release that too")
     if slot in replicated_slots(state):
         notes.append(f"if a host with a copy returns and gets {slot}, it continues from that copy")
     if notes := notes + _initial_contents_notes(state, slot):
