@@ -512,11 +512,11 @@ SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
     "search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT
 )
 _USERS = (*_SALTED[:2], Field("sought", array), Field("targets", strings))
-SEARCH_USERS: Operation[deploy.SearchDataReply] = Operation(
+SEARCH_USERS: Operation[volumes.SearchUsersReply] = Operation(
     "search_users", {_NODE: "volumes.other_users:answer"}, "", *_USERS
 )
 _NETWORK_NAME = (*_SALTED[:2], Field("name", text(512)), Field("engine", flag, False))
-SEARCH_NETWORK: Operation[deploy.SearchProjectReply] = Operation(
+SEARCH_NETWORK: Operation[networks.SearchNetworkReply] = Operation(
     "search_network", {_NODE: "networks.name_check:answer"}, "", *_NETWORK_NAME
 )
 

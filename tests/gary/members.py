@@ -115,6 +115,7 @@ class Member:
         self.advertising = _Advertising(self)
         self.retained_data = RetainedData({})
         self.moves = SimpleNamespace(holds_volumes=lambda id: False)
+        self.borrowers = SimpleNamespace(advance=lambda *_: set(), lack=lambda *_: None)
         self.questions = SimpleNamespace(ask=lambda *_: None)
         self.directories = KnownDirectories({}, [].extend)
         self.replicator = SimpleNamespace(

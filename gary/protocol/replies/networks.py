@@ -17,3 +17,14 @@ class NetworkReply(TypedDict):
     services: list[AttachedService]
     has_proxy: bool
     domains: dict[str, list[str]]
+
+
+class SearchNetworkReply(TypedDict):
+    """What a node has under one name: a shared network, or an application's private network with this ``key``.
+
+    ``containers``: those outside Gary that run in Docker's network with that name.
+    """
+
+    is_shared: bool
+    key: str
+    containers: list[str]

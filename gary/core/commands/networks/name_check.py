@@ -8,8 +8,7 @@ Other nodes get only salted hashes of the names.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
@@ -24,28 +23,14 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, normalized_name
 from gary.protocol import operations as ops
 from gary.protocol.reading import read_or_none
+from gary.protocol.replies.networks import SearchNetworkReply
 from gary.spec import Spec
 from gary.text.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.protocol.replies.common import Fields
 
 ANSWER_WAIT_S: Final = 3.0
 ASKED_MAX: Final = 3
 REPORTED_MAX: Final = 16
 _SALT_SIZE_BYTES: Final = 16
-
-
-@dataclass(frozen=True, slots=True)
-class _Found:
-    """What a node has under one name: a ``shared`` network, or an application's private network with this ``key``.
-
-    ``containers``: those outside Gary that run in Docker's network with that name.
-    """
-
-    is_shared: bool
-    key: str
-    containers: list[str]
 
 
 async def check_network_names(here: CommandedNode, command: Command, before: Spec | None, spec: Spec) -> None:
@@ -54,10 +39,10 @@ async def check_network_names(here: CommandedNode, command: Command, before: Spe
     for name in shared:
         owners = [application for application, _ in splits_of(name) if application != spec.name]
         for _, found in await _search(here, spec.name, name, _members(here, owners)):
-            if found.key and name.endswith(f"_{found.key}"):
-                raise _private_error(spec.name, name, found.key)
+            if (key := found["key"]) and name.endswith(f"_{key}"):
+                raise _private_error(spec.name, name, key)
     for name, key in sorted(_private(spec).items() - _private(before).items()):
-        if any(found.is_shared for _, found in await _search(here, spec.name, name, _members(here, [name]))):
+        if any(found["is_shared"] for _, found in await _search(here, spec.name, name, _members(here, [name]))):
             raise _shared_error(spec.name, name, key)
     for name in (each for each in shared if not here.cluster.responsible(here.enrolment.id_of(each))):
         create = shell_command("gary network create {}", name)
@@ -92,7 +77,7 @@ def _members(here: CommandedNode, names: Iterable[str]) -> list[NodeId]:
 
 async def _search(
     here: CommandedNode, project: str, name: str, nodes: Sequence[NodeId], *, asks_engine: bool = False
-) -> list[tuple[NodeId, _Found]]:
+) -> list[tuple[NodeId, SearchNetworkReply]]:
     if not nodes:
         return []
     salt = here.random_hex(_SALT_SIZE_BYTES)
@@ -100,10 +85,12 @@ async def _search(
     replies = await ask_each(
         here, nodes, ops.SEARCH_NETWORK, {"salt": salt, "engine": asks_engine, **hashes}, ANSWER_WAIT_S
     )
-    return [(node, found) for node, reply in sorted(replies.items()) if (found := read_or_none(_Found, reply))]
+    return [
+        (node, found) for node, reply in sorted(replies.items()) if (found := read_or_none(SearchNetworkReply, reply))
+    ]
 
 
-async def answer(here: CommandedNode, command: Command) -> Fields:
+async def answer(here: CommandedNode, command: Command) -> SearchNetworkReply:
     """Any node may search, because any node may deploy. It learns only about a name that it already knows."""
 
     def is_given(field: str, word: str) -> bool:
@@ -118,15 +105,15 @@ async def answer(here: CommandedNode, command: Command) -> Fields:
         if is_given("name", normalized_name(each.network)) and not is_given("except", each.project)
     ]
     is_shared = any(spec.is_network and is_given("name", spec.name) for spec in specs)
-    return asdict(_Found(is_shared, next(keys, ""), sorted(containers)[:REPORTED_MAX]))
+    return {"is_shared": is_shared, "key": next(keys, ""), "containers": sorted(containers)[:REPORTED_MAX]}
 
 
 async def _check_all_inside(
     here: CommandedNode, command: Command, application: str, name: str, fix: str, nodes: Sequence[NodeId] = ()
 ) -> None:
     for node, found in await _search(here, application, name, nodes or sorted(here.cluster.alive), asks_engine=True):
-        if found.containers:
-            which = "" if command.is_confined else f" ({listed(found.containers)})"
+        if containers := found["containers"]:
+            which = "" if command.is_confined else f" ({listed(containers)})"
             cause = f"Docker's network {name} on {here.cluster.display_name(node)} has containers outside Gary{which}"
             message = f"cannot deploy {application}: {cause}, which cannot share a network with Gary's"
             raise CommandError(ErrorCode.REFUSED, message, f"until Gary runs them too, use published ports; {fix}")

@@ -31,7 +31,7 @@ from gary.protocol import operations as ops
 from gary.protocol.reading import read
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.common import Fields
+    from gary.protocol.replies.volumes import SearchUsersReply
 
 
 async def find_users(
@@ -43,7 +43,7 @@ async def find_users(
     return read_uses((await ask_each(here, asked, ops.SEARCH_USERS, arguments, ANSWER_WAIT_S)).values(), names)
 
 
-async def answer(here: CommandedNode, command: Command) -> Fields:
+async def answer(here: CommandedNode, command: Command) -> SearchUsersReply:
     """Any node may search, because any node may deploy. A host that declines ``foreign-resources`` tells none."""
     with rejecting_invalid_arguments():
         salt, sought = command["salt"], read(list[list[str]], command["sought"], "sought", bounded=True)
