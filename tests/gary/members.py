@@ -348,6 +348,7 @@ class _Engines(_Collaborator):
     ports_in_use = staticmethod(lambda runtime: ())
     exited = staticmethod(lambda deployment: ())
     starting = staticmethod(lambda deployment: ())
+    main_engine = staticmethod(lambda: None)
     other_writers = ()
 
     def containers(self, deployment: DeploymentId) -> Sequence[Container]:
