@@ -21,15 +21,18 @@ import shutil
 import signal
 import stat
 import tarfile
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from itertools import accumulate
 from pathlib import Path, PurePosixPath
 
 from gary.core.io.upload_requests import UploadedPath
 from gary.core.volumes.path_search import OTHER
 from gary.system.filesystem import closing_descriptor, flush
+from gary.system.syscalls import syncfs
 from gary.uploads.archives import (
+    FLUSHED_SINGLY_MAX,
     PIECE_BYTES,
     Archive,
     atomic_create,
@@ -75,17 +78,53 @@ def apply_edits(path: Path, uploaded: UploadedPath, outdated: Collection[str], s
         kept = listings if target in listings else [*listings, target]
         staged.write_text(json.dumps({"inode": path.lstat().st_ino, "listings": kept}))
         flush(staged)
+    _edit(path, uploaded, old, target, source, is_resumed=bool(earlier))
+    journal.unlink()
+    flush(path.parent)
+
+
+def _edit(
+    path: Path,
+    uploaded: UploadedPath,
+    old: Mapping[str, Collection[str]],
+    target: Listing,
+    source: Callable[[], Archive],
+    *,
+    is_resumed: bool,
+) -> None:
+    """Edit the files in ``old``, and sync them. A new file is on the disk before it gets its name."""
     directories = {str(parent) for name in target for parent in PurePosixPath(name).parents}
     for name in sorted(old.keys() - target.keys()):
         _delete(path, name, old[name], directories)
+    are_few = len(old) <= FLUSHED_SINGLY_MAX
     with open_archive(source()) as archive:
         for entry in entries(archive):
-            if ROOT in old and _overwrite(path, archive, entry, old[ROOT], is_resumed=bool(earlier)):
-                break
+            if ROOT in old and _overwrite(path, archive, entry, old[ROOT], is_resumed=is_resumed):
+                return
             if not is_skipped(entry.name, uploaded.inner) and (entry.isdir() or entry.name in old):
-                _add(path, archive, entry, old.get(entry.name, ()))
-    journal.unlink()
-    flush(path.parent)
+                _stage(path, archive, entry, flushes=are_few)
+    if not are_few:
+        _sync_file_system(path)
+    for name in sorted(old.keys() & target.keys()):
+        _put_in_place(path, name, old[name])
+    if are_few:
+        _sync_directories(path, old)
+    else:
+        _sync_file_system(path)
+
+
+def _sync_file_system(path: Path) -> None:
+    with closing_descriptor(os.open(path, os.O_DIRECTORY | os.O_NOFOLLOW)) as descriptor:
+        syncfs(descriptor)
+
+
+def _sync_directories(root: Path, names: Collection[str]) -> None:
+    """Sync the directories on the way to each of ``names``."""
+    steps = (step for name in names for step in accumulate(name.split("/"), posixpath.join))
+    for name in {posixpath.dirname(step): step for step in steps}.values():
+        with parent_of(root, name) as place:
+            if place is not None:
+                os.fsync(place[0])
 
 
 def _old_digests(listings: Sequence[Listing], target: Listing) -> dict[str, set[str]]:
@@ -134,22 +173,22 @@ def _overwrite(
         if digest in old or (is_resumed and digest == digest_of(content_of(archive, entry), size_bytes)):
             file.truncate(file.seek(0))
             _fill(descriptor, archive, entry, os.fstat(descriptor))
+            os.fsync(descriptor)
     return True
 
 
 def _fill(descriptor: int, archive: tarfile.TarFile, entry: tarfile.TarInfo, former: os.stat_result | None) -> None:
-    """Write a file and sync it. It gets the owner of the ``former`` one, which a service may have chosen."""
+    """Write a file. It gets the owner of the ``former`` one, which a service may have chosen."""
     with open(descriptor, "wb", closefd=False) as file:
         shutil.copyfileobj(content_of(archive, entry), file, PIECE_BYTES)
     permissions = permissions_of(entry)
     if former is not None:
         permissions = replace(permissions, uid=former.st_uid, gid=former.st_gid, mode=permissions.mode & 0o777)
     set_permissions(descriptor, permissions, is_written=True)
-    os.fsync(descriptor)
 
 
-def _add(root: Path, archive: tarfile.TarFile, entry: tarfile.TarInfo, old: Collection[str]) -> None:
-    """Create a missing directory, or put a file or link in the place of one that has an ``old`` digest."""
+def _stage(root: Path, archive: tarfile.TarFile, entry: tarfile.TarInfo, *, flushes: bool) -> None:
+    """Create a missing directory, or a file or link under a temporary name."""
     with parent_of(root, entry.name) as place:
         if place is None:
             return
@@ -169,13 +208,22 @@ def _add(root: Path, archive: tarfile.TarFile, entry: tarfile.TarInfo, old: Coll
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
             with closing_descriptor(os.open(new, flags, 0o600, dir_fd=directory)) as file:
                 _fill(file, archive, entry, former if former and stat.S_ISREG(former.st_mode) else None)
-        if entry.name != ROOT:
-            _vacate(directory, name, old)
-            _link(directory, new, name)
-        elif digest_at(directory, name) in old and not _has_writer(directory, name):
-            os.rename(new, name, src_dir_fd=directory, dst_dir_fd=directory)  # A mount's source is never missing.
+                if flushes:
+                    os.fsync(file)
+
+
+def _put_in_place(root: Path, name: str, old: Collection[str]) -> None:
+    """Let a staged file replace one that has an ``old`` digest."""
+    with parent_of(root, name) as place:
+        if place is None or _status(place[0], new := _temporary_name("new", place[1])) is None:
+            return
+        directory, last = place
+        if name != ROOT:
+            _vacate(directory, last, old)
+            _link(directory, new, last)
+        elif digest_at(directory, last) in old and not _has_writer(directory, last):
+            os.rename(new, last, src_dir_fd=directory, dst_dir_fd=directory)  # A mount's source is never missing.
         _unlink(directory, new)
-        os.fsync(directory)
 
 
 def _make_directory(parent: int, name: str, entry: tarfile.TarInfo) -> None:
@@ -191,7 +239,6 @@ def _make_directory(parent: int, name: str, entry: tarfile.TarInfo) -> None:
         os.rename(new, name, src_dir_fd=parent, dst_dir_fd=parent)
     else:
         os.rmdir(new, dir_fd=parent)
-    os.fsync(parent)
 
 
 def _delete(root: Path, name: str, old: Collection[str], kept: Collection[str]) -> None:
@@ -200,7 +247,6 @@ def _delete(root: Path, name: str, old: Collection[str], kept: Collection[str]) 
         if place is not None:
             _unlink(place[0], _temporary_name("new", place[1]))
             _vacate(*place, old)
-            os.fsync(place[0])
     while (name := posixpath.dirname(name)) and name not in kept:
         with parent_of(root, name) as place:
             if place is not None:
@@ -216,7 +262,6 @@ def _remove_if_empty(parent: int, name: str) -> bool:
         if error.errno not in (errno.ENOTEMPTY, errno.ENOENT, errno.ENOTDIR, errno.EBUSY):
             raise
         return error.errno == errno.ENOENT
-    os.fsync(parent)
     return True
 
 

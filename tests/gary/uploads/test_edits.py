@@ -113,6 +113,14 @@ def test_an_unwritten_directory_becomes_equal_to_any_new_upload(old: Files, new:
         assert (site.path.stat().st_ino, list(site.path.parent.iterdir())) == (inode, [site.path])
 
 
+@pytest.mark.long
+def test_many_files_are_edited_without_a_sync_for_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    site, synced = Site(tmp_path, {f"a/{number}": "1" for number in range(200)}), list[int]()
+    monkeypatch.setattr(os, "fsync", synced.append)
+    new = {f"a/{number}": "2" for number in range(100, 300)}
+    assert (site.deploy(new), len(synced) < 10) == (new, True)
+
+
 @pytest.mark.parametrize("written", [{**OLD, "rows": ""}, {**OLD, "same": "own"}, {"index": "one"}])
 def test_a_written_directory_gets_no_edit(tmp_path: Path, written: Files) -> None:
     site = Site(tmp_path, OLD)
