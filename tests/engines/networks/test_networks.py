@@ -101,6 +101,7 @@ def test_traffic_between_hosts_is_encrypted(hosts: Cluster, nodes: list[Host]) -
         assert found(words, between.received()) == []
 
 
+@pytest.mark.soak
 def test_composes_names_lead_to_another_applications_network_and_volume(hosts: Cluster, nodes: list[Host]) -> None:
     first, second, third = nodes
     writing = ("sh", "-c", "hostname >> /certs/starts; exec sleep 1000000")
