@@ -24,7 +24,6 @@ from gary.core.commands.volumes.mounts.carry_over import (
     without_empty_checkouts,
     writable_relative_mounts,
 )
-from gary.core.commands.volumes.mounts.edit_search import search_edited
 from gary.core.commands.volumes.mounts.edits import edited_mounts
 from gary.core.commands.volumes.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.volumes.mounts.initial_contents import (
@@ -151,6 +150,8 @@ async def plan_mounts(
         if mounts:
             found = await search_paths(here, id, spec, mounts, nodes, asks_shared=bool(judged))
         if edited and deployment is not None:
+            from gary.core.commands.volumes.mounts.edit_search import search_edited
+
             found.edited = await search_edited(here, deployment, edited)
         if chooses:
             from gary.core.commands.deploy.data_choice.search import choose_data
