@@ -133,7 +133,7 @@ class Daemon:
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._files = Files(config, self._runtimes, self._policy)
         self._start_guard = StartGuard(self._policy, self._files.places, ports_of(config))
-        self._sockets = HostSockets(config.state_dir / "sockets")
+        self._sockets = HostSockets(config.state_dir / "sockets", _boot_id())
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._inputs = InputQueue(self._loop)
         self._writes: list[Persist] = []

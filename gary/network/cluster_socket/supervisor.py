@@ -1,7 +1,8 @@
 """Keep this host's cluster sockets served: supervise a server process for each, and send it the listing.
 
 A container mounts the socket's inode, so the socket must stay open for as long as the container runs. The agent and the
-server both hold it, and either may restart.
+server both hold it, and either may restart. A reboot ends both the socket and the container, which mounts the new socket
+when it starts again.
 """
 
 from __future__ import annotations
@@ -23,15 +24,17 @@ from gary.system.child_processes import ServerSupervisor, connect_to
 from gary.system.filesystem import closing_descriptor
 
 SOCKET_NAME: Final = "docker.sock"
+_IDENTITY_NAME: Final = "identity"
 
 _log = logging.getLogger(__name__)
 
 
 class ClusterSocketServers:
-    """Each socket has a directory in ``root``, named by its key."""
+    """Each socket has a directory in ``root``, named by its key. ``boot_id`` is the host's, or empty if unknown."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, boot_id: str = "") -> None:
         self._root = root
+        self._boot_id = boot_id
         self._servers: dict[str, _SocketSupervisor] = {}
         self._counted: Counter[str] = Counter()
 
@@ -42,12 +45,14 @@ class ClusterSocketServers:
     async def serve(self, listings: Mapping[str, Listing | None]) -> dict[str, str | OSError]:
         """Serve exactly the sockets in ``listings``, and return the identity of each, or its error.
 
-        An identity changes if the socket had to be created again. Without a listing, a server keeps its last one.
+        An identity changes if the socket had to be created again, except after a reboot. Without a listing, a server
+        keeps its last one.
         """
         found: dict[str, str | OSError] = {}
         for key, listing in listings.items():
             try:
-                found[key] = await self._servers.setdefault(key, _SocketSupervisor(self._root / key)).serve(listing)
+                server = self._servers.setdefault(key, _SocketSupervisor(self._root / key, self._boot_id))
+                found[key] = await server.serve(listing)
             except OSError as error:
                 found[key] = error
         for key in self._servers.keys() - listings.keys():
@@ -72,8 +77,10 @@ class _SocketSupervisor(ServerSupervisor):
     SOCKET_COUNT = 1
     COUNTERS = COUNTERS
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, boot_id: str) -> None:
         super().__init__()
+        self._boot_id = boot_id
+        self._identities: dict[str, str] = {}
         self._path = directory.absolute() / SOCKET_NAME
 
     async def serve(self, listing: Listing | None) -> str:
@@ -81,7 +88,22 @@ class _SocketSupervisor(ServerSupervisor):
             await self.stop()
         await self.send(None if listing is None else pickle.dumps(listing))
         status = self._path.stat()
-        return f"{status.st_ino}.{status.st_mtime_ns}"
+        inode = f"{status.st_ino}.{status.st_mtime_ns}"
+        if inode not in self._identities:
+            self._identities = {inode: await asyncio.to_thread(self._identify, inode)}
+        return self._identities[inode]
+
+    def _identify(self, inode: str) -> str:
+        """Return the identity of the socket with this inode. The first one of a boot inherits that of the last one."""
+        record, identity = self._path.with_name(_IDENTITY_NAME), inode
+        match record.read_text(errors="replace").split() if record.exists() else ():
+            case [boot_id, last_inode, last] if last_inode == inode or self._boot_id not in ("", boot_id):
+                identity = last
+        try:
+            record.write_text(f"{self._boot_id} {inode} {identity}")
+        except OSError as error:
+            _log.warning("cannot save the identity of a cluster socket, so a reboot replaces its proxy: %s", error)
+        return identity
 
     async def _connect(self) -> socket.socket | None:
         with self._short_directory() as directory:

@@ -50,13 +50,13 @@ def listing(*containers):
 class Host:
     def __init__(self, root):
         self.root = root
-        self.agent = ClusterSocketServers(root)
+        self.agent = ClusterSocketServers(root, "first-boot")
         self.connections = contextlib.ExitStack()
         self.run = self.connections.enter_context(asyncio.Runner()).run
 
-    def restart_agent(self):
+    def restart_agent(self, boot_id="first-boot"):
         self.run(self.agent.close())
-        self.agent = ClusterSocketServers(self.root)
+        self.agent = ClusterSocketServers(self.root, boot_id)
 
     def serve(self, listed):
         identity = self.run(self.agent.serve({"key": listed}))["key"]
@@ -273,6 +273,19 @@ def test_a_removed_socket_is_created_again_with_a_new_identity(host, remove):
     remove(host.root / "key")
     assert host.serve(listing(web("1"))) != identity
     assert host.names() == ["/shop-web-1"]
+
+
+@pytest.mark.long
+def test_a_socket_keeps_its_identity_through_a_reboot_so_that_the_proxy_keeps_its_container(host):
+    identity, server = host.serve(listing(web("1"))), host.server_pid()
+    host.restart_agent("second-boot")
+    os.kill(server, signal.SIGKILL)
+    (host.root / "key/docker.sock").unlink()
+    assert (host.serve(listing(web("1"))), host.names()) == (identity, ["/shop-web-1"])
+    host.restart_agent("second-boot")
+    assert host.serve(listing(web("1"))) == identity
+    (host.root / "key/docker.sock").unlink()
+    assert host.serve(listing(web("1"))) != identity
 
 
 @given(st.lists(st.sampled_from(["containers", "json", "tasks", "networks", "services", "x"]), max_size=3), st.data())
