@@ -52,10 +52,9 @@ CONTAINERS = (
     Row(
         "`healthcheck`",
         "An unhealthy container [is restarted](concepts.md#restarts-and-health-checks), unless it has `restart: "
-        '"no"`. With a `test`, `interval`, `timeout` and `retries` default to 30s, 30s and 3 instead of the image\'s '
-        "values. Setting a key to one of these defaults does not replace containers; run `gary restart APP "
-        "--recreate` to apply it.",
-        "An unhealthy replica gets no traffic, so it would stay useless.",
+        '"no"`. Setting `interval`, `timeout` or `retries` to its default does not replace containers; run `gary '
+        "restart APP --recreate` to apply it.",
+        "An unhealthy replica gets no traffic, so it would stay useless. An upgrade of Gary must restart nothing.",
     ),
     Row(
         "`docker stop`",
@@ -70,6 +69,14 @@ CONTAINERS = (
         "dependency is down](operating/containers.md#when-a-dependency-is-down) starts again, even with `restart: "
         '"no"`.',
         "A dependency can be lost with its host.",
+    ),
+    Row(
+        "`restart: true`, `links`",
+        "When a deploy replaces the containers of a service, it also replaces those of such a dependent, instead of "
+        "restarting them.",
+        "The dependency's version is part of the dependent's, so that each host can tell whether its container is "
+        "current.",
+        excuses=(excuses.replaced_dependent,),
     ),
     Row(
         "`pre_start`",
@@ -92,9 +99,14 @@ CONTAINERS = (
     ),
     Row(
         "`build`",
-        "Each deploy builds the image, like `up --build`. If `image` is also set, Gary does not try the registry "
-        "first, unless `pull_policy` is `always`.",
-        "A deploy should not ship an old build.",
+        "Each deploy builds the image, like `up --build`. If `image` is also set, Gary uses the registry only if "
+        "the Dockerfile is missing or `pull_policy` is `always`.",
+        "A deploy should run the code in the checkout.",
+    ),
+    Row(
+        "`init`",
+        "`false` is the same as omitting the key, so the engine's default applies.",
+        "Stored deployments cannot tell them apart.",
     ),
     Row("labels", "Containers lack the `com.docker.compose` labels.", "Compose would take them for its own."),
 )
@@ -114,18 +126,40 @@ HOSTS = (
         "A volume exists on one host.",
     ),
     Row(
-        "bind mounts",
-        "`gary deploy` [uploads a relative path](operating/data.md#relative-bind-mounts). An edit arrives with the "
-        "next deploy, which replaces the containers, unless the service has written to that directory. A missing "
-        "absolute path is created [only once](operating/data.md#absolute-paths).",
-        "The hosts have no checkout, and an empty directory would hide lost data.",
-        excuses=(excuses.edited_upload, excuses.edit_in_written_directory),
+        "relative bind mounts",
+        "`gary deploy` [uploads them](operating/data.md#relative-bind-mounts), without timestamps. So an edit "
+        "arrives with the next deploy, which replaces the containers that mount the path.",
+        "The hosts have no checkout.",
+        excuses=(excuses.edited_upload,),
+    ),
+    Row(
+        "written bind mounts",
+        "Once a service has written to a relative path, that is its data. A deploy then names the edits that stay "
+        "behind.",
+        "Your copy of a database must not be merged into the service's.",
+        excuses=(excuses.edit_in_written_directory,),
+    ),
+    Row(
+        "absolute bind mounts",
+        "A missing path is created [only once](operating/data.md#absolute-paths).",
+        "An empty directory would hide the loss of data.",
+    ),
+    Row(
+        "`volumes_from`",
+        "Volumes that only the image declares are not shared, and anonymous volumes are refused.",
+        "They belong to one container, and are unknown until it exists.",
+    ),
+    Row(
+        "another application's data",
+        "Its user [follows the writer](reference/data.md#data-of-another-application). Applications cannot share "
+        "replicated data, and a move that the user could not follow is refused.",
+        "The data is on one host.",
     ),
     Row(
         "`secrets`, `configs`",
         "`gary deploy` uploads them, and they are read-only. As in Swarm, `uid`, `gid` and `mode` also apply to a "
-        "`file`, and the default is `0444`, owned by root. A `file` cannot be a directory.",
-        "All replicas must have the same value.",
+        "`file`, and the default is `0444`, owned by root.",
+        "A container could not read a file that is private to the user who deploys.",
         excuses=(excuses.mode_of_secret, excuses.read_only_config),
     ),
     Row(
@@ -172,6 +206,18 @@ NETWORKS = (
         "A replica without its network would still get traffic.",
     ),
     Row("further names", "`tasks.db`, `db.1` and `shop_db` also resolve.", "Files written for Swarm use these names."),
+    Row(
+        "another application's network",
+        "Its file must give it a `name`. A deploy that asks for an unnamed one, such as `shop_default`, [is "
+        "refused](operating/networks.md#shared-networks).",
+        "Only an application's members know its addresses.",
+    ),
+    Row(
+        "containers outside Gary",
+        "They cannot join Gary's networks. A deploy is refused if Docker has a network of the same name with such "
+        "containers.",
+        "The network spans hosts.",
+    ),
     Row(
         "name clashes",
         "A service of the same application always takes precedence. Docker uses the network whose name sorts first.",

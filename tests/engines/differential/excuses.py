@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from tests.engines.differential.cases import Action
 from tests.engines.differential.comparison import Mismatch
-from tests.engines.differential.projects import is_server
+from tests.engines.differential.projects import Project, is_server
 
 BOOTS = (Action.REBOOT, Action.CUT_POWER)
 MOVES = (Action.DRAIN, Action.MOVE, *BOOTS)
@@ -33,10 +35,14 @@ def start_after_a_boot(mismatch: Mismatch) -> bool:
 
 
 def edited_upload(mismatch: Mismatch) -> bool:
-    outcome, service = mismatch.outcome, mismatch.service
-    if service not in outcome.before.services or service not in outcome.step.project.services:
-        return False
-    return outcome.before.uploads(service) != outcome.step.project.uploads(service) and _is_of_new_container(mismatch)
+    return _is_edited(mismatch, mismatch.service, Project.uploads) and _is_of_new_container(mismatch)
+
+
+def replaced_dependent(mismatch: Mismatch) -> bool:
+    followed = [link.partition(":")[0] for link in mismatch.definition.get("links", ())]
+    followed += [name for name, keys in mismatch.definition.get("depends_on", {}).items() if keys.get("restart")]
+    is_due = any(_is_edited(mismatch, name, part) for name in followed for part in (Project.settings, Project.uploads))
+    return is_due and _is_of_new_container(mismatch)
 
 
 def edit_in_written_directory(mismatch: Mismatch) -> bool:
@@ -75,6 +81,12 @@ def refilled_volume(mismatch: Mismatch) -> bool:
 
 def scheduled_job(mismatch: Mismatch) -> bool:
     return "schedule" in mismatch.definition.get("x-gary", ()) and not mismatch.gary
+
+
+def _is_edited(mismatch: Mismatch, service: str, part: Callable[[Project, str], object]) -> bool:
+    """Whether the step has changed this ``part`` of a service that it has neither added nor removed."""
+    before, after = mismatch.outcome.before, mismatch.outcome.step.project
+    return service in before.services and service in after.services and part(before, service) != part(after, service)
 
 
 def _is_server(mismatch: Mismatch) -> bool:

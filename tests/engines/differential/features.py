@@ -116,7 +116,7 @@ def loopback_port_of_a_sibling(draft: Draft) -> None:
         collector = draft.server("log", ports=[f"127.0.0.1:{port}:5514"])
         draft.instruct(collector, "SYSLOG_PORT", 5514)
         draft[service]["logging"] = {"driver": "syslog", "options": {"syslog-address": f"tcp://127.0.0.1:{port}"}}
-        draft.depend(service, collector)
+        draft.depend(service, collector, restart=True)  # Otherwise Compose restarts both at once, and fails.
 
 
 def port_on_one_address(draft: Draft) -> None:
@@ -124,6 +124,8 @@ def port_on_one_address(draft: Draft) -> None:
 
 
 def default_network_of_another_application(draft: Draft) -> None:
+    if draft.rng.random() < 0.6:
+        draft.declare("networks", "default", name=f"{draft.main}_default")
     draft.declare("networks", "theirs", draft.second, external=True, name=f"{draft.main}_default")
     draft.server("report", draft.second, networks={"theirs": {}})
 

@@ -72,6 +72,11 @@ class Project:
             if int(target) == PORT
         ]
 
+    def settings(self, service: str) -> tuple[Definition, str | None]:
+        """Return the definition of a service, and the text of its ``env_file``."""
+        definition = self.services[service]
+        return definition, self.files.get(f"{self.application_of(service)}/{definition.get('env_file')}")
+
     def uploads(self, service: str) -> dict[str, str]:
         """Return the contents of the project's files that a service has in its container, by their path there."""
         definition, application = self.services[service], self.application_of(service)

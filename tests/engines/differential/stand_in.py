@@ -33,7 +33,8 @@ class NoReply(Exception):
 
 @cache
 def _layers(image: str) -> list[bytes]:
-    program = tar_of({"stand-in": Path(__file__).with_suffix(".sh").read_bytes()})
+    # A tmpfs gets the mode of its mount point if that exists, as it would after the container's first start.
+    program = tar_of({"stand-in": Path(__file__).with_suffix(".sh").read_bytes(), "m/scratch/.keep": b""})
     return [image_archive("/usr/bin/curl") if image == PROXY_IMAGE else image_archive(), program]
 
 

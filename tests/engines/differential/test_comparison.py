@@ -59,7 +59,7 @@ FAULTS = {
 }
 DIFFERENCES = {
     "default hostname": (Action.DEPLOY, "web", "hostname", "0123456789ab", "shop-web-1", {}),
-    "bind mounts": (Action.DEPLOY, "web", "file /m/state/seed", NEW, OLD, {"edited": STATE}),
+    "written bind mounts": (Action.DEPLOY, "web", "file /m/state/seed", NEW, OLD, {"edited": STATE}),
     "moved replicas": (Action.DRAIN, "web", "file /tmp/web", MARK, "", {"moved": ["web"]}),
     "finished programs": (Action.DEPLOY, "import", "starts", "1", "", {}),
 }
