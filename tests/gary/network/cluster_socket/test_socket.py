@@ -243,7 +243,7 @@ def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(
     shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
     program = """
 import asyncio, pathlib, sys
-from gary.network.cluster_socket import base, supervisor
+from gary.cluster_socket import base, supervisor
 async def main():
     servers = supervisor.ClusterSocketServers(pathlib.Path(sys.argv[1]))
     print((await servers.serve({"key": base.Listing((), (), (), ())}))["key"], end="")
