@@ -1,8 +1,8 @@
 """Keep this host's cluster sockets served: supervise a server process for each, and send it the listing.
 
 A container mounts the socket's inode, so the socket must stay open for as long as the container runs. The agent and the
-server both hold it, and either may restart. A reboot ends both the socket and the container, which mounts the new socket
-when it starts again.
+server both hold it, and either may restart. A reboot ends both the socket and the container, which mounts the new
+socket when it starts again.
 """
 
 from __future__ import annotations

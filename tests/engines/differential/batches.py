@@ -225,6 +225,8 @@ class Batch:
         node, error = self._nodes[step.host], ""
         if step.action is Action.FREE_PORT:
             self._occupants.close()
+            node.agent.stop()  # As gary doctor advises.
+            node.agent.start(release=self._release)
         elif step.action is Action.DRAIN:
             done = node.agent.run("drain", "--timeout", str(COMMAND_TIMEOUT_S), timeout_s=2 * COMMAND_TIMEOUT_S)
             error = f"gary drain exited with {done.exit_code}:\n{done.talk}" if done.exit_code else ""

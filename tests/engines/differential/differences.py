@@ -201,6 +201,13 @@ NETWORKS = (
         "Each host routes its own part of the subnet.",
     ),
     Row(
+        "hosts without private networks",
+        "Containers there resolve no service names, which is the problem `no_network`. They are replaced once the "
+        "host has its networks.",
+        "The tunnel needs its programs and its UDP port.",
+        excuses=(excuses.late_network,),
+    ),
+    Row(
         "`docker network disconnect`",
         "Gary connects the container again within seconds.",
         "A replica without its network would still get traffic.",

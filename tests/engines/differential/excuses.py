@@ -34,6 +34,10 @@ def start_after_a_boot(mismatch: Mismatch) -> bool:
     return action is Action.REBOOT and _is_in(mismatch, *mismatch.definition.get("tmpfs", ())) and not mismatch.compose
 
 
+def late_network(mismatch: Mismatch) -> bool:
+    return mismatch.outcome.step.action is Action.FREE_PORT and _is_of_new_container(mismatch)
+
+
 def edited_upload(mismatch: Mismatch) -> bool:
     return _is_edited(mismatch, mismatch.service, Project.uploads) and _is_of_new_container(mismatch)
 

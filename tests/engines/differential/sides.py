@@ -125,6 +125,8 @@ class Gary(Side):
         self.write(step.project)
         if step.action not in arguments:
             return
+        if step.action is Action.MOVE:  # The user asks for another host.
+            self._loopback_hosts.clear()
         agent = ["--socket", str(self._hosts[0].agent.directory / "agent.sock")]
         command = [*agent, step.action, *arguments[step.action], *flags, "--json"]
         done = self._workplace.agent.run(*command, timeout_s=2 * COMMAND_TIMEOUT_S)
