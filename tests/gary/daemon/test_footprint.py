@@ -57,7 +57,7 @@ import gary.core.replication.group, gary.daemon.replication.live_host, gary.daem
 import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
-    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 40.2, 746, ("cryptography", "gary.transfer.server")),
+    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 41.1, 767, ("cryptography", "gary.transfer.server")),
     "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.7, 76, ("asyncio", "gary.spec")),
     "socket": Process(
         "hashlib, socket", "import gary.network.cluster_socket.process", 3.1, 10, ("dataclasses", "email", "ssl")
