@@ -60,6 +60,10 @@ def state_on(host: Host) -> State:
     return deployment.state
 
 
+def problems(cluster: Cluster, host: Host) -> set[str]:
+    return {problem["code"] for problem in cluster.answer(host, "status", {"app": "shop"})["problems"]}
+
+
 def database(cluster: Cluster) -> Host:
     (name,) = cluster.running()["db/1"]
     return next(host for host in cluster.hosts if host.name == name)
@@ -78,7 +82,9 @@ def test_an_upgrade_raises_the_cluster_and_neither_it_nor_a_downgrade_restarts_a
             members = [each for each in cluster.hosts if each.agent.deployments]
             assert {state_on(each).format for each in members} == {formats.FLOOR}
             assert {each.storage.load().needed for each in cluster.hosts} == {formats.FLOOR}
-            assert (cluster.started(), is_whole(cluster, home)) == (running, True)
+            assert cluster.started() == running
+            # Format 1 has no networks, and only a new container can get them.
+            assert is_whole(cluster, home) or (format, problems(cluster, home)) == (1, {"no_network"})
             assert state_on(home).data.home_by_slot["db/1"].node == home.node
     assert safely.violations == []
 
@@ -197,7 +203,7 @@ def test_a_database_that_was_stopped_before_the_upgrade_waits_until_the_operator
     install(cluster, [home])
     cluster.answer(others[0], "release", {"app": "shop", "slot": "db/1", "to": home.name})
     cluster.run(30.0)
-    assert (database(cluster), is_whole(cluster, home)) == (home, True)
+    assert (database(cluster), problems(cluster, home) - {"no_network"}) == (home, set())
 
 
 def test_only_the_replicas_that_were_scaled_down_before_the_upgrade_wait_and_start_where_they_wait_if_told_to() -> None:

@@ -226,7 +226,7 @@ def test_after_a_forced_cancellation_the_source_wins_and_the_target_keeps_its_co
 
 @pytest.mark.long
 def test_a_move_whose_source_is_cut_off_before_it_responds_is_not_reported_as_refused() -> None:
-    it = Moving()
+    it = Moving(BARE)  # For a named volume, the move first asks who else uses it.
     it.cluster.cut(it.source)
     it.cluster.run(2.0)
     with pytest.raises(CommandError, match="became unreachable before it responded") as raised:
