@@ -583,7 +583,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "colocate": Supported(
             "`false`: the service need not [run on one host](../operating/data.md#services-that-stay-together) with "
-            "those that it could reach through disposable files, the host's ports or its namespaces. Default: `true`."
+            "those that it could reach through disposable files, the host's ports or its namespaces. With "
+            "`host-gateway`, it also need not [stay on its host](../operating/nodes.md#programs-on-the-host). Default: "
+            "`true`."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. `false`: each has "

@@ -1,4 +1,4 @@
-"""What a service needs of one particular host: an address, a device, a path, a volume, or its loopback interface."""
+"""What a service needs of one particular host: an address, a device, a path, a volume, or its other programs."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ from gary.spec.floating_addresses import ip_of
 from gary.spec.host_data import host_path_of
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.spec.model import Mode, Port, Service
+from gary.spec.stops import as_started
+from gary.spec.ties import LABEL as ALONE_LABEL
+from gary.spec.ties import name_of_host
 
 DOCKER_BRIDGE: Final = "172.17.0.1"
 """Like a loopback address, it leads to another port on each host."""
@@ -64,6 +67,10 @@ def host_needs(service: Service) -> set[Need]:
     return needs
 
 
+def _is_server(service: Service) -> bool:
+    return service.mode is Mode.REPLICATED and not (service.is_job or service.schedule)
+
+
 def _is_local(port: Port) -> bool:
     return port.host_ip == DOCKER_BRIDGE or ((ip := ip_of(port.host_ip.strip("[]"))) is not None and ip.is_loopback)
 
@@ -73,8 +80,18 @@ def loopback_ports(service: Service) -> list[str]:
 
     No such program can be set up for a port that the engine chooses.
     """
-    is_server = service.mode is Mode.REPLICATED and not (service.is_job or service.schedule)
-    if not is_server or service.ingress or not all(map(_is_local, service.ports)):
+    if not _is_server(service) or service.ingress or not all(map(_is_local, service.ports)):
         return []
     hosts = ((f"[{port.host_ip}]" if ":" in port.host_ip else port.host_ip, port) for port in service.fixed_ports)
     return [f"{host}:{port.host}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}" for host, port in hosts]
+
+
+def uses_its_host(service: Service) -> bool:
+    """Whether the service is a single server that has a name for its host, and so may use a program there.
+
+    A service that has to follow an address cannot also stay with such a program.
+    """
+    if not name_of_host(service) or ALONE_LABEL in service.service_labels:
+        return False
+    follows = service.floating_addresses or any(need.name != DOCKER_BRIDGE for need in address_needs(service))
+    return _is_server(started := as_started(service)) and started.replicas <= 1 and not follows

@@ -131,7 +131,7 @@ def _by_ports(services: Sequence[Service]) -> Iterator[Tie]:
         if name in on_host:
             how = "uses the host's network"
             others = {other for other, port in ports if _is_on_loopback(port)}
-        elif any(entry.partition(":")[2] in _GATEWAYS for entry in service.extra_hosts):
+        elif name_of_host(service):
             how = "has a name for its host (extra_hosts)"
             others = {other for other, port in ports if port.host_ip in (*_EVERY_ADDRESS, *_GATEWAYS)} | on_host
         else:
@@ -146,6 +146,12 @@ def _by_ports(services: Sequence[Service]) -> Iterator[Tie]:
     for address, names in by_address.items():
         if len(names) > 1:
             yield _tie(names, f"{_listed(names)} publish ports on {address}")
+
+
+def name_of_host(service: Service) -> str:
+    """Return the name in ``extra_hosts`` by which the service reaches its own host, or an empty string."""
+    entries = (entry.partition(":") for entry in service.extra_hosts)
+    return next((name for name, _, address in entries if address in _GATEWAYS), "")
 
 
 def _loopback_uses(service: Service) -> Iterator[tuple[str, int | None]]:

@@ -42,8 +42,8 @@ def drain(
 
     Each replacement is healthy before the old container stops. Replicas of global services stop, and running jobs
     finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed,
-    unless you add --move-data. So do replicas with only loopback ports, and those that need an address, a device or a
-    path that no other host has.
+    unless you add --move-data. So do replicas with only loopback ports or with host-gateway, and those that need an
+    address, a device or a path that no other host has.
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """

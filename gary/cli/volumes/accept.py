@@ -25,8 +25,8 @@ def accept(
     """Accept that a replica's data has changed or is gone.
 
     This ends the problem that 'gary status' reports when a replica's directory was replaced, or when it has started on
-    another host without its anonymous volumes. Nothing is deleted. It also lets a replica with only loopback ports stay
-    on the host to which it has failed over.
+    another host without its anonymous volumes. Nothing is deleted. It also lets a replica with only loopback ports or
+    with host-gateway stay on the host to which it has failed over.
 
     A replica whose data is missing waits, and starts by itself when the data is back. If the data is lost for good,
     use 'gary restore', or add --empty. The replica keeps its other volumes.

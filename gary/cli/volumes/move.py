@@ -45,7 +45,7 @@ def move(
     The volumes and writable bind mounts are copied while the service runs. Then it is stopped, the rest is copied, and
     it starts on the target. Services that share the data move with it. The old data stays until you remove it.
     Replicated data is moved as snapshots, by default to a host that already has a copy. A service without data
-    can be moved if it has only loopback ports, which otherwise keep it on its host.
+    can be moved if it has only loopback ports or uses host-gateway, which otherwise keep it on its host.
 
     The move continues if this command is interrupted. Run it again to see the progress.
     """

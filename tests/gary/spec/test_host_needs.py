@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.scheduling.loopback_records import LoopbackHost, decode_loopback_host, encode_loopback_host
 from gary.spec import Device, Mode, Mount, MountType, Port, Service
-from gary.spec.host_needs import host_needs, loopback_ports
+from gary.spec.host_needs import host_needs, loopback_ports, uses_its_host
 from gary.spec.limits import CREATE_HOST_PATH
 
 
@@ -47,6 +47,23 @@ def test_only_an_address_that_a_host_may_lack_is_a_need(address, needed, is_loop
 )
 def test_a_loopback_port_binds_only_a_server_that_has_a_fixed_one_and_no_other(service):
     assert loopback_ports(service) == []
+
+
+@pytest.mark.parametrize(
+    ("address", "settings", "stays"),
+    [
+        ("", {}, True),
+        ("172.17.0.1", {}, True),
+        ("192.0.2.7", {}, False),
+        ("", {"floating_addresses": ("192.0.2.9",)}, False),
+        ("", {"replicas": 2}, False),
+        ("", {"mode": Mode.GLOBAL}, False),
+        ("", {"is_job": True}, False),
+    ],
+)
+def test_a_name_for_the_host_binds_only_a_single_server_that_follows_no_address(address, settings, stays):
+    assert uses_its_host(publishing(address, extra_hosts=("host:host-gateway",), **settings)) is stays
+    assert not uses_its_host(publishing(address, extra_hosts=("host:192.0.2.1",), **settings))
 
 
 def test_what_gary_or_the_engine_creates_is_no_need():

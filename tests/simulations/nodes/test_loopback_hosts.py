@@ -1,4 +1,4 @@
-"""A service with only loopback ports may serve a program outside Gary, so it leaves its host only if that is lost."""
+"""A service that may serve or use a program on its host leaves that host only if it is lost."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ import pytest
 
 from gary.core.deployments.scheduling.loopback_hosts import REBOOT_S
 from gary.model.host_faults import HostFault
-from gary.spec import Partition, Port, Service, Spec
+from gary.spec import Partition, Port, Service, Spec, to_json
+from gary.spec.ties import without_optional_ties
+from tests.gary.spec.test_ties import GATEWAY, mounts, ports, shop
 from tests.simulations.nodes.test_host_choices import report
 from tests.simulations.nodes.test_host_needs import codes, started_on
 from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import app, cluster_of, growth, is_whole, replace_with_release, settled
+from tests.simulations.volumes.test_ties import Tied, on
 
 pytestmark = pytest.mark.long
 
@@ -171,3 +174,54 @@ def test_beside_a_node_of_the_previous_release_it_comes_to_rest_after_a_failover
     started = started_on(cluster)
     cluster.run(120.0)
     assert (started, host_of(cluster) is host or MOVED in codes(cluster, host)) == (set(), True)
+
+
+NAMES = ("host.docker.internal:host-gateway",)
+CLIENT = app(1, extra_hosts=NAMES)
+
+
+@pytest.mark.parametrize("index", range(3))
+def test_a_server_with_a_name_for_its_host_starts_on_the_host_that_got_the_deploy_and_outlasts_a_drain(index):
+    cluster = cluster_of(3, 1)
+    host = cluster.hosts[index]
+    assert host_of(settled(cluster, CLIENT, host)) is host
+    started = started_on(cluster)
+    settled(cluster, app(1, extra_hosts=NAMES, image="new"), cluster.hosts[index - 1])
+    assert f"web may use programs on {host.name} through host.docker.internal" in run_gary(cluster, host, "drain")[1]
+    cluster.run(10.0)
+    assert started == {host.name}
+
+
+def test_a_server_with_a_name_for_its_host_fails_over_with_a_problem_and_returns():
+    cluster, host, other = running(CLIENT)
+    fail_over(cluster, host)
+    (problem,) = cluster.answer(other, "status", {"app": "shop"})["other_problems"]
+    assert f"web/1 no longer reaches programs on {host.name} through host.docker.internal" in problem["cause"]
+    cluster.start(host)
+    assert cluster.run_until(lambda: cluster.running() == {"web/1": [host.name]}, 30.0, 0.5)
+
+
+def test_colocate_false_frees_a_server_with_a_name_for_its_host():
+    cluster, host, _ = running(CLIENT)
+    settled(cluster, replace(CLIENT, services=tuple(map(without_optional_ties, CLIENT.services))))
+    assert run_gary(cluster, host, "drain")[0] == 0
+    assert host_of(cluster) is not host
+
+
+def test_a_server_that_gets_a_name_for_its_host_joins_the_data_of_its_sibling_and_moves_with_it():
+    it = Tied()
+    one, two, three = it.cluster.hosts[:3]
+    db, alone = {**mounts("data:/data"), **ports("5432:5432")}, {"x-gary": {"colocate": False}}
+    it.up(shop(web={**GATEWAY, **alone, **on(one)}, db={**db, **on(two)}))
+    it.up(shop(web=GATEWAY, db=db))
+    assert it.settles_on_one_host(but=one.name)
+    it.run(5.0)
+    assert codes(it.cluster, one) == set()
+    assert run_gary(it.cluster, two, "move", "shop/db", "--to", three.name)[0] == 0
+    assert it.settles_on_one_host(but=two.name)
+    assert codes(it.cluster, one) == set()
+
+
+def test_the_deploy_says_how_to_reach_the_port_of_another_application():
+    cluster = cluster_of(2, 1)
+    assert "use a shared network" in str(cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(CLIENT)}))

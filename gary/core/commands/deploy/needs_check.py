@@ -17,7 +17,8 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mode, Service, Spec, has_home
 from gary.spec.host_data import host_path_of, written_data
-from gary.spec.host_needs import Need, NeedKind, address_needs, host_needs, loopback_ports
+from gary.spec.host_needs import Need, NeedKind, address_needs, host_needs, loopback_ports, uses_its_host
+from gary.spec.ties import name_of_host
 from gary.text.shell_commands import shell_command
 
 
@@ -42,7 +43,8 @@ async def check_needs(here: CommandedNode, state: State, spec: Spec, *, is_dry_r
 def _adds_needs(old: Service | None, new: Service) -> bool:
     if old is None or (old.mode, old.constraints) != (new.mode, new.constraints) or old.replicas < new.replicas:
         return True
-    return not host_needs(new) <= host_needs(old) or loopback_ports(new) != loopback_ports(old)
+    is_rebound = (loopback_ports(new), uses_its_host(new)) != (loopback_ports(old), uses_its_host(old))
+    return is_rebound or not host_needs(new) <= host_needs(old)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +109,12 @@ class _Check:
         users, needs = listed(sorted(set(map(service_of, slots)))), needs_of(self.coming, slots)
         if ports := loopback_ports(service):
             yield f"{users} will move only if the host is lost, because a program there may use {listed(ports)}"
+        if uses_its_host(service):
+            yield (
+                f"{service.name} stays with its host, because it may use a program there through "
+                f"{name_of_host(service)}. Another application's port may be on another host: to reach it, use a "
+                "shared network, publish it with 'mode: ingress', or give both services the same constraint"
+            )
         suitable, inventory = self._suitable(slots), self.here.inventory
         lacks = {node: inventory.lack(node, needs) for node in suitable}
         able = [node for node in suitable if lacks[node] is None]

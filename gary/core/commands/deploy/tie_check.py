@@ -72,11 +72,13 @@ def _by_homes(
     """Judge only the optional ties that this deploy adds. ``data_check`` covers the data that services share."""
     assert after.spec is not None
     name_of, required = here.cluster.display_name, groups_of(required_ties(after.spec))
-    records = (state.loopback_hosts.get(slot) for slot in slots if service_of(slot) in after.loopback_ports)
+    records = (state.loopback_hosts.get(slot) for slot in slots if service_of(slot) in after.loopback_services)
     with_data = data_nodes(after, slots)
     homes = {record.slot: record.node for record in records if record and record.node} | with_data
 
     def bound(slot: Slot) -> str:
+        if slot not in with_data and service_of(slot) not in after.loopback_ports:
+            return f"{slot} may use programs on {name_of(homes[slot])}"
         return f"{slot} has {'data' if slot in with_data else 'loopback ports'} on {name_of(homes[slot])}"
 
     def is_new(slot: Slot, other: Slot) -> bool:

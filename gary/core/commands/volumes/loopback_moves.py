@@ -1,4 +1,4 @@
-"""Handles ``gary move`` and ``gary accept`` for a replica that only its loopback ports keep on a host."""
+"""Handles ``gary move`` and ``gary accept`` for a replica that only other programs keep on a host."""
 
 from __future__ import annotations
 

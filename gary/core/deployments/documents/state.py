@@ -49,7 +49,7 @@ from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, servi
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
-from gary.spec.host_needs import address_needs, host_needs, loopback_ports
+from gary.spec.host_needs import address_needs, host_needs, loopback_ports, uses_its_host
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -273,6 +273,12 @@ class State:
     def loopback_ports(self) -> Mapping[str, list[str]]:
         """The ports of each service that has only loopback ports."""
         return {name: ports for name, each in self.services.items() if each.ports and (ports := loopback_ports(each))}
+
+    @cached_property
+    def loopback_services(self) -> frozenset[str]:
+        """The services that stay with the programs on their host: they have only loopback ports, or a name for it."""
+        users = (name for name, each in self.services.items() if each.extra_hosts and uses_its_host(each))
+        return frozenset((*self.loopback_ports, *users))
 
     @cached_property
     def loopback_hosts(self) -> Mapping[Slot, LoopbackHost]:

@@ -19,7 +19,7 @@ from gary.core.deployments.scheduling.slot_needs import addresses_of, backup_nee
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.data_places import data_on
-from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.deployments.volumes.home_nodes import home_of, places
 from gary.core.deployments.volumes.move_records import MoveResult
 from gary.core.nodes.inventory import STALE_S
 from gary.model.identity import NodeId, Slot, service_of
@@ -86,7 +86,7 @@ class Anchors:
         here = self._node
         for own in state.promises_of(here.node):
             last = state.loopback_hosts.get(own.slot)
-            if service_of(own.slot) not in state.loopback_ports:
+            if service_of(own.slot) not in state.loopback_services:
                 if last and last.node and state.versions.is_current(own):
                     set_loopback_host(state, draft, [own.slot], "", "")
             elif last and last.node:
@@ -94,7 +94,8 @@ class Anchors:
                     set_loopback_host(state, draft, [own.slot], here.node, here.settings.name)
             elif not own.yielding and own in live_promises(state, view, own.slot)[:1]:
                 has_run = any(each.state is not ContainerState.CREATED for each in containers.get(own.slot, ()))
-                if has_run and state.versions.is_current(own):
+                allowed = places(state, view, own.slot)  # A new tie may be about to take it to another host.
+                if has_run and state.versions.is_current(own) and (not allowed or here.node in allowed):
                     set_loopback_host(state, draft, [own.slot], here.node, here.settings.name)
 
     # Other hosts

@@ -1,4 +1,6 @@
-"""Keep a replica that has only loopback ports on its host, because it may serve a program outside Gary there. No IO.
+"""Keep a replica on its host if it may work with a program there that is outside its application. No IO.
+
+It may serve that program if it has only loopback ports, or use it if it has a name for its host (``host-gateway``).
 
 The node that first runs the replica records that it is the *loopback host*. It never offers the replica, or those that
 run with it, and no other node takes them while it is up. If it is lost they fail over, which is a problem. Replicas
@@ -17,15 +19,16 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.loopback_records import LoopbackHost
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model.identity import NodeId, Slot, service_of
+from gary.spec.ties import name_of_host
 
 REBOOT_S: Final = 300.0
 """How long the replicas wait for a host that was drained, or has announced its shutdown."""
 
 
 def loopback_slots(state: State, slot: Slot) -> list[Slot]:
-    """Return the slots with only loopback ports among ``slot`` and those that run with it."""
-    together = (slot, *slots_on_same_host(state, slot)) if state.loopback_ports else ()
-    return sorted(each for each in together if service_of(each) in state.loopback_ports)
+    """Return the slots of ``loopback_services`` among ``slot`` and those that run with it."""
+    together = (slot, *slots_on_same_host(state, slot)) if state.loopback_services else ()
+    return sorted(each for each in together if service_of(each) in state.loopback_services)
 
 
 def loopback_host(state: State, slot: Slot) -> LoopbackHost | None:
@@ -53,12 +56,23 @@ def preferred_hosts(state: State, slot: Slot) -> frozenset[NodeId]:
 
 
 def why_it_stays(state: State, record: LoopbackHost) -> str:
-    return f"programs on {record.name} may use {state.loopback_ports[service_of(record.slot)][0]}"
+    name = service_of(record.slot)
+    if ports := state.loopback_ports.get(name):
+        return f"programs on {record.name} may use {ports[0]}"
+    return f"{name} may use programs on {record.name} through {name_of_host(state.services[name])}"
+
+
+def what_is_lost(state: State, record: LoopbackHost) -> str:
+    """Say what does not work while the slot of ``record`` runs on another host."""
+    name = service_of(record.slot)
+    if ports := state.loopback_ports.get(name):
+        return f"programs on {record.name} no longer reach {record.slot} at {', '.join(ports)}"
+    return f"{record.slot} no longer reaches programs on {record.name} through {name_of_host(state.services[name])}"
 
 
 def displaced(state: State, promises: Iterable[Promise]) -> Iterator[tuple[Promise, LoopbackHost]]:
     """Yield those of ``promises`` that are away from their loopback hosts."""
-    for promise in (each for each in promises if service_of(each.slot) in state.loopback_ports):
+    for promise in (each for each in promises if service_of(each.slot) in state.loopback_services):
         if (record := state.loopback_hosts.get(promise.slot)) and record.node not in ("", promise.node):
             yield promise, record
 

@@ -29,7 +29,7 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.handover import recorded_anonymous
-from gary.core.deployments.scheduling.loopback_hosts import displaced
+from gary.core.deployments.scheduling.loopback_hosts import displaced, what_is_lost
 from gary.core.deployments.scheduling.suitability import faults_for
 from gary.core.deployments.status.full_networks import missing_subnets, missing_virtual_addresses
 from gary.core.deployments.status.group_health import GroupHealth
@@ -286,14 +286,12 @@ def _of_loopback_ports(
     for holder, host in displaced(state, (each.holder for each in assignments if each.holder)):
         if holder.yielding and holder.state is PromiseState.HEALTHY and host.node in view.alive:
             continue
-        name, ports = f"{state.name}/{holder.slot}", ", ".join(state.loopback_ports[service_of(holder.slot)])
-        cause = (
-            f"programs on {host.name} no longer reach {holder.slot} at {ports}, because it runs on {names(holder.node)}"
-        )
+        name = f"{state.name}/{holder.slot}"
+        cause = f"{what_is_lost(state, host)}, because it runs on {names(holder.node)}"
         back = f"once {host.name} is up and not drained, it moves back by itself"
         if is_stateful(state, holder.slot, recorded_anonymous(state)):
             back = shell_command("to bring it back, run: gary move {} --to {}", name, host.name)
-        fix = f"{back}; {shell_command('if no program there needs it, run: gary accept {}', name)}"
+        fix = f"{back}; {shell_command('if it can do without that host, run: gary accept {}', name)}"
         yield Problem("", ProblemCode.LOOPBACK_PORT_MOVED, cause, fix, f"{name} has left {host.name}", holder.slot)
 
 
