@@ -30,5 +30,7 @@ HEALTH_CHECK_FAILED: Final = "its health check failed"
 # The start of an entry in ``Mount.replaces``.
 IN_PLACE: Final = "in place "
 """Followed by the file's own content hash. A host had this version before the deploy, so a rollback keeps it."""
+MODES: Final = "modes "
+"""Followed by a hash of the names and modes in the user's copy, which its content hash leaves out."""
 ORIGINAL_AT: Final = "original at "
 """Followed by the node on which the deploy ran. The service on that node may have written this version."""

@@ -492,6 +492,7 @@ LEFT_EDITS: Operation[uploads.LeftEditsReply] = Operation(
     f"{_POST}/edits",
     *_UPLOAD,
     Field("identity", text(128), None),
+    Field("modes", text(128), None),
     traits=_NO_EVENT,
 )
 INSPECT_UPLOAD: Operation[uploads.InspectUploadReply] = Operation(

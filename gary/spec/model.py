@@ -121,7 +121,8 @@ class Mount:
       directory, is named ``.``. The others are named ``a``, ``a/b``, parents first. For a writable mount, this is the
       initial contents on the replica's home node.
     - ``imprint``: the content hash of the user's copy of a writable path.
-    - ``replaces``: the content hashes of earlier versions of a writable file, which this version replaces.
+    - ``replaces``: the content hashes of earlier versions of a writable path, which this version replaces, and the
+      tagged words in ``gary.model.frozen_text``.
     """
 
     type: MountType

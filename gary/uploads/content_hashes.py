@@ -76,13 +76,19 @@ def file_digests(path: Path, size_bytes_max: int, deadline: float, skips: Skips)
     """
     for _ in _walk(path, size_bytes_max, deadline, skips):
         pass
-    for name, is_link in _walk(path, size_bytes_max, deadline, skips):
-        if is_link:
+    for name, mode in _walk(path, size_bytes_max, deadline, skips):
+        if stat.S_ISLNK(mode):
             yield name, LINK + str((path / name).readlink())
-        else:
+        elif stat.S_ISREG(mode):
             # If the file has become a FIFO since it was listed, do not block on it.
             with io.FileIO(os.open(path if name == ROOT else f"{path}/{name}", os.O_NONBLOCK)) as file:
                 yield name, digest_of(file)
+
+
+def file_modes(path: Path, size_bytes_max: int, deadline: float, skips: Skips) -> dict[str, int]:
+    """Return the permission bits of ``path``, and of the files and directories in it. Raises as ``file_digests``."""
+    found = _walk(path, size_bytes_max, deadline, skips)
+    return {name: stat.S_IMODE(mode) for name, mode in found if not stat.S_ISLNK(mode)}
 
 
 def digest_of(file: IO[bytes], size_bytes_max: float = math.inf) -> str:
@@ -99,9 +105,11 @@ def is_ignored(name: str) -> bool:
     return name in _PLACEHOLDERS or name.endswith(_TEMPORARY)
 
 
-def portable(digests: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return a ``Listing`` for other programs: with percent-encoded names, and with short digests."""
-    return {quote(os.fsencode(name)): hashlib.sha256(os.fsencode(digest)).hexdigest()[:12] for name, digest in digests}
+def portable(digests: Iterable[tuple[str, str]], modes: Mapping[str, int]) -> dict[str, str]:
+    """Return a listing for other programs, as ``gary.spec.upload_modes`` describes it."""
+    found = {name: hashlib.sha256(os.fsencode(digest)).hexdigest()[:12] for name, digest in digests}
+    found |= {name: f"{found.get(name, '')} {mode:03o}" for name, mode in modes.items()}
+    return {quote(os.fsencode(name)): value for name, value in found.items()}
 
 
 def identity_of(path: Path) -> str:
@@ -113,12 +121,12 @@ def identity_of(path: Path) -> str:
     return hashlib.sha256(f"{boot} {found.st_dev} {found.st_ino}".encode()).hexdigest()[:32]
 
 
-def _walk(root: Path, left_bytes: int, deadline: float, skips: Skips) -> Iterator[tuple[str, bool]]:
-    """Yield the name of each file and link, and whether it is a link."""
+def _walk(root: Path, left_bytes: int, deadline: float, skips: Skips) -> Iterator[tuple[str, int]]:
+    """Yield the name and ``st_mode`` of each file, directory and link."""
     if stat.S_ISREG((found := root.stat()).st_mode):
         if found.st_size > left_bytes:
             raise TooLarge(errno.EFBIG, os.strerror(errno.EFBIG))
-        yield ROOT, False
+        yield ROOT, found.st_mode
         return
     left_entries = FREE_ENTRIES + left_bytes // _HEADER_BYTES
     pending = [""]  # A stack of paths relative to the root. Directory paths end with a slash.
@@ -131,10 +139,11 @@ def _walk(root: Path, left_bytes: int, deadline: float, skips: Skips) -> Iterato
             inner = list(islice(_names(path, name, skips), left_entries + 1))
             left_entries -= len(inner)
             pending += sorted(inner, key=os.fsencode, reverse=True)
-        elif stat.S_ISLNK((found := os.lstat(path)).st_mode):
-            yield name, True
-        elif stat.S_ISREG(found.st_mode) and (left_bytes := left_bytes - found.st_size) >= 0:
-            yield name, False
+            yield name[:-1] or ROOT, os.lstat(path).st_mode
+        elif stat.S_IFMT((found := os.lstat(path)).st_mode) in (stat.S_IFLNK, stat.S_IFREG):
+            left_bytes -= found.st_size if stat.S_ISREG(found.st_mode) else 0
+            if left_bytes >= 0:
+                yield name, found.st_mode
         if min(left_entries, left_bytes) < 0:
             raise TooLarge(errno.EFBIG, os.strerror(errno.EFBIG))
 

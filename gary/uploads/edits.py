@@ -21,7 +21,7 @@ import shutil
 import signal
 import stat
 import tarfile
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import accumulate
@@ -29,8 +29,11 @@ from pathlib import Path, PurePosixPath
 
 from gary.core.io.upload_requests import UploadedPath
 from gary.core.volumes.path_search import OTHER
+from gary.spec import Mount
+from gary.spec.upload_modes import upload_id
 from gary.system.filesystem import closing_descriptor, flush
 from gary.system.syscalls import syncfs
+from gary.uploads.applied import read_applied, write_applied
 from gary.uploads.archives import (
     FLUSHED_SINGLY_MAX,
     PIECE_BYTES,
@@ -56,17 +59,26 @@ from gary.uploads.inspection import (
 _JOURNAL_BYTES_MAX = 2**28
 
 
-def apply_edits(path: Path, uploaded: UploadedPath, outdated: Collection[str], source: Callable[[], Archive]) -> None:
-    """Give ``path`` the files of the archive ``source``, if its content hash is one of the ``outdated`` ones.
+def apply_edits(
+    path: Path, uploaded: UploadedPath, mount: Mount, source: Callable[[], Archive], others: Iterable[Archive]
+) -> None:
+    """Give ``path`` the files of the archive ``source`` once, if it has a content hash that ``mount`` replaces.
 
-    Blocks, and raises ``MountError`` or ``OSError``.
+    A mode that is the same in the ``others`` stays as it is on the host, where a service may have changed it. Blocks,
+    and raises ``MountError`` or ``OSError``.
     """
-    journal = path.with_name(_temporary_name("journal", path.name))
+    journal, replaced = path.with_name(_temporary_name("journal", path.name)), set(mount.replaces) - {mount.imprint}
     if not (earlier := _read_journal(journal, path)):
-        version, listing = find_version(path, uploaded, outdated)
-        if version not in outdated:
+        if (applied := read_applied(path)).upload == upload_id(mount):
             return
-    target = dict(archive_digests(source(), uploaded.inner))
+        version, listing = find_version(path, uploaded, versions := (mount.imprint, *applied.unwritten(replaced)))
+        if version not in versions:
+            return
+        if version not in mount.replaces:  # The path has been created from this upload.
+            write_applied(path, upload_id(mount), replaced)
+            return
+    modes: dict[str, int] = {}
+    target = dict(archive_digests(source(), uploaded.inner, modes))
     if (ROOT in target) != path.is_file():
         return
     # The engine's mount points stay, unless the upload has files there.
@@ -78,9 +90,46 @@ def apply_edits(path: Path, uploaded: UploadedPath, outdated: Collection[str], s
         kept = listings if target in listings else [*listings, target]
         staged.write_text(json.dumps({"inode": path.lstat().st_ino, "listings": kept}))
         flush(staged)
-    _edit(path, uploaded, old, target, source, is_resumed=bool(earlier))
+    _edit(path, uploaded, old, target, source, _edit_modes(path, modes, others), is_resumed=bool(earlier))
+    # An open file may have kept its edit out. A new file that is missing again was deleted by a service.
+    if not any(_has_digest(path, name, digests) for name, digests in old.items()):
+        write_applied(path, upload_id(mount), replaced)
     journal.unlink()
     flush(path.parent)
+
+
+def _has_digest(root: Path, name: str, digests: Collection[str]) -> bool:
+    with parent_of(root, name) as place:
+        return place is not None and (digest := digest_at(*place)) != "" and digest in digests
+
+
+def _edit_modes(root: Path, modes: Mapping[str, int], others: Iterable[Archive]) -> dict[str, int]:
+    """Set the ``modes`` that differ in one of the ``others``. Return the host's modes of the files that those have."""
+    is_changed: dict[tuple[str, int], bool] = {}
+    for other in others:
+        with open_archive(other) as archive:
+            for entry in (entry for entry in entries(archive) if entry.name in modes and not entry.issym()):
+                key = entry.name, stat.S_IFDIR if entry.isdir() else stat.S_IFREG
+                is_changed[key] = is_changed.get(key, False) or stat.S_IMODE(entry.mode) != modes[entry.name]
+    on_host = {}
+    for (name, kind), is_wanted in is_changed.items():
+        with parent_of(root, name) as place:
+            if place and (found := _status(*place)) and stat.S_IFMT(found.st_mode) == kind:
+                if is_wanted:
+                    _change_mode(*place, modes[name])
+                if kind == stat.S_IFREG:
+                    on_host[name] = modes[name] if is_wanted else stat.S_IMODE(found.st_mode)
+    return on_host
+
+
+def _change_mode(directory: int, name: str, mode: int) -> None:
+    """A file gets no set-user-ID or set-group-ID bit, because a service may have chosen its owner."""
+    with (
+        suppress(PermissionError),  # The agent is not root. The deploy names the edit.
+        closing_descriptor(os.open(name, os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)) as descriptor,
+    ):
+        is_directory, writable = stat.S_ISDIR(os.fstat(descriptor).st_mode), stat.S_IWUSR if os.geteuid() != 0 else 0
+        os.fchmod(descriptor, mode | writable if is_directory else mode & 0o777)
 
 
 def _edit(
@@ -89,6 +138,7 @@ def _edit(
     old: Mapping[str, Collection[str]],
     target: Listing,
     source: Callable[[], Archive],
+    host_modes: Mapping[str, int],
     *,
     is_resumed: bool,
 ) -> None:
@@ -99,6 +149,8 @@ def _edit(
     are_few = len(old) <= FLUSHED_SINGLY_MAX
     with open_archive(source()) as archive:
         for entry in entries(archive):
+            if entry.isreg():
+                entry.mode = host_modes.get(entry.name, entry.mode)
             if ROOT in old and _overwrite(path, archive, entry, old[ROOT], is_resumed=is_resumed):
                 return
             if not is_skipped(entry.name, uploaded.inner) and (entry.isdir() or entry.name in old):

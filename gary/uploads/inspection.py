@@ -22,6 +22,7 @@ from urllib.parse import unquote_to_bytes
 from gary.core.host.host_policy import Policy
 from gary.core.io.upload_requests import (
     COMPARING_FILES_S,
+    DIRECTORY,
     INSPECTION_S,
     LISTED_BYTES_MAX,
     InspectedUpload,
@@ -33,8 +34,10 @@ from gary.core.volumes.path_search import OTHER
 from gary.model.identity import DeploymentId
 from gary.spec import Payload
 from gary.spec.host_data import UNKNOWN
+from gary.spec.upload_modes import hash_modes
 from gary.system.filesystem import closing_descriptor
 from gary.transfer.errors import TransferFailed
+from gary.uploads.applied import read_applied
 from gary.uploads.archives import Archive, content_of, entries, open_archive
 from gary.uploads.content_hashes import (
     EMPTY_FILE,
@@ -45,6 +48,7 @@ from gary.uploads.content_hashes import (
     TooLarge,
     digest_of,
     file_digests,
+    file_modes,
     hash_of,
     identity_of,
     is_ignored,
@@ -63,10 +67,18 @@ def inspect_upload(request: InspectUpload, live: Path | None, policy: Policy) ->
         path.lstat()
     except (FileNotFoundError, NotADirectoryError):
         return InspectedUpload("")
-    version, _ = find_version(path, request.path, request.versions, deadline)
+    applied = read_applied(path)
+    versions = (*request.versions[:1], *applied.unwritten(request.versions[1:]))
+    version, _ = find_version(path, request.path, versions, deadline)
     if version == UNKNOWN:
         return InspectedUpload(version, identity_of(path))
-    return InspectedUpload(version, identity_of(path), dict(_compare_files(path, request.files)))
+    modes = ""
+    if version in request.versions[:1]:
+        found = file_modes(
+            path, request.path.size_bytes_max, math.inf, lambda name: is_skipped(name, request.path.inner)
+        )
+        modes = hash_modes(portable((), found))
+    return InspectedUpload(version, identity_of(path), dict(_compare_files(path, request.files)), modes, applied.upload)
 
 
 def list_upload(request: ListUpload, open_payload: Callable[[DeploymentId, Payload], Archive]) -> dict[str, str]:
@@ -75,11 +87,12 @@ def list_upload(request: ListUpload, open_payload: Callable[[DeploymentId, Paylo
         source = open_payload(request.deployment, request.payload)
     except TransferFailed as error:
         raise MountError(str(error)) from error
-    with closing(archive_digests(source, request.inner)) as digests:
+    modes: dict[str, int] = {}
+    with closing(archive_digests(source, request.inner, modes)) as digests:
         found = list(islice(digests, LISTED_FILES_MAX + 1))
     if len(found) > LISTED_FILES_MAX:
         raise MountError("the upload has too many files to list")
-    return portable(found)
+    return portable(found, modes)
 
 
 def find_version(
@@ -113,11 +126,15 @@ def is_skipped(name: str, inner: Collection[str]) -> bool:
     return any(map(is_ignored, parts)) or any(each in inner for each in accumulate(parts, "{}/{}".format))
 
 
-def archive_digests(source: Archive, inner: Collection[str]) -> Generator[tuple[str, str], None, None]:
-    """Yield the items of the ``Listing`` of an archive, and close ``source``. Raises ``MountError``."""
+def archive_digests(
+    source: Archive, inner: Collection[str], modes: dict[str, int]
+) -> Generator[tuple[str, str], None, None]:
+    """Yield the items of an archive's ``Listing``, add to ``modes``, and close ``source``. Raises ``MountError``."""
     with open_archive(source) as archive:
-        for entry in entries(archive):
-            if not entry.isdir() and not is_skipped(entry.name, inner):
+        for entry in (entry for entry in entries(archive) if not is_skipped(entry.name, inner)):
+            if not entry.issym():
+                modes[entry.name] = stat.S_IMODE(entry.mode)
+            if not entry.isdir():
                 yield entry.name, _digest_in(archive, entry)
 
 
@@ -169,5 +186,7 @@ def _compare_files(path: Path, files: Mapping[str, Collection[str]]) -> Iterator
     for quoted, expected in files.items():
         with parent_of(path, name := os.fsdecode(unquote_to_bytes(quoted))) as place:
             if place and (digest := digest_at(*place, LISTED_BYTES_MAX if time.monotonic() < deadline else 0)):
-                (short,) = portable([(name, digest)]).values()
-                yield quoted, short if short in expected else OTHER
+                (short,) = portable([(name, digest)], {}).values()
+                mode = os.lstat(place[1], dir_fd=place[0]).st_mode
+                told = DIRECTORY if stat.S_ISDIR(mode) else short if short in expected else OTHER
+                yield quoted, told if stat.S_ISLNK(mode) else f"{told} {stat.S_IMODE(mode):03o}"

@@ -14,7 +14,7 @@ import io
 import os
 import shutil
 import threading
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -207,10 +207,20 @@ class HostFiles:
         if mount.payload is not None:
             from gary.uploads.edits import apply_edits
 
-            path, outdated = live or Path(mount.source), set(mount.replaces) - {mount.imprint}
+            path = live or Path(mount.source)
             if live is None:
                 self._check_outside(path)
-            apply_edits(path, uploaded, outdated, partial(self.open_payload, deployment, mount.payload))
+            others = self._open_present(deployment, (each for each in uploaded.uploads if each != mount.payload))
+            apply_edits(path, uploaded, mount, partial(self.open_payload, deployment, mount.payload), others)
+
+    def _open_present(self, deployment: str, payloads: Iterable[Payload]) -> Iterator[Archive]:
+        for each in payloads:
+            if each.data is not None:
+                yield io.BytesIO(each.data)
+            elif self._store.has(deployment, each.digest) and not self._store.discard_if_damaged(
+                deployment, each.digest
+            ):
+                yield io.FileIO(self._store.path(deployment, each.digest))
 
     def _check_outside(self, path: Path) -> None:
         if Path(os.path.realpath(path)).is_relative_to(self._dirs.state_dir) or self._dirs.holds(str(path)):

@@ -316,7 +316,10 @@ class TransferWorkers:
 
     def _list_upload(self, host: Host, question: ListUpload) -> Steps[dict[str, str]]:
         yield ANSWER_S
-        raise ContentFailed("a simulated archive has no files")
+        # A simulated archive can have the mode of its root as its data.
+        if not (data := question.payload.data or b"").isdigit():
+            raise ContentFailed("a simulated archive has no files")
+        return {".": f" {data.decode()}"}
 
     def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
         yield ANSWER_S

@@ -18,6 +18,7 @@ from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE
+from gary.spec.upload_modes import modes_in
 from gary.text.shell_commands import shell_command
 from gary.uploads.content_hashes import identity_of
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 _SHOWN_MAX: Final = 10
 _NOT_RESTARTED: Final = "not_restarted"
-_COPYABLE: Final = ("written", "checkout", "unreadable")
+_COPYABLE: Final = ("written", "checkout", "unreadable", "old_modes")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +56,7 @@ class EditReport:
         for path in (path for path in paths if path in self.copies):
             copy = self.copies[path]
             own = {"imprint": copy.imprint, "files": copy.files, "identity": identity_of(Path(copy.source)) or None}
+            own["modes"] = copy.modes or None
             try:
                 yield from self.agent.call(ops.LEFT_EDITS, app=answer["name"], path=path, **own)["hosts"]
             except (CommandError, AgentUnreachable) as error:
@@ -78,24 +80,34 @@ def warning_lines(app: str, row: LeftEdits, copy: OwnCopy) -> list[str]:
         return [*lines, f"To apply them, run: {shell_command('gary restart {}', slot.rpartition('/')[0])}"]
     if row["cause"] not in _COPYABLE:
         return lines
+    chmods = list(_chmod_commands(slot, row, copy))
+    if is_file and chmods and row["count"] == 1:
+        return [*lines, "To apply its new mode, run:", *chmods]
     if is_file:
         command = shell_command("gary exec {} -i -- dd of={} < {}", slot, row["target"], copy.source)
-        return [*lines, f"If it is no database, and the service's version may be overwritten, run: {command}"]
+        return [*lines, f"If it is no database, and the service's version may be overwritten, run: {command}", *chmods]
     if not shown or any(edit["is_conflict"] for _, edit in shown):
         command = shell_command("gary cp {}/FILE {}:{}/FILE", copy.source, slot, row["target"].rstrip("/"))
         return [*lines, f"Never copy the files of a database. To overwrite another file, run: {command}"]
-    copied = [name for name, edit in shown if edit["change"] != "deleted"]
+    copied = [name for name, edit in shown if edit["change"] in ("added", "changed")]
     deleted = [posixpath.join(row["target"], name) for name, edit in shown if edit["change"] == "deleted"]
     commands = _commands(slot, copy.source, row["target"], copied, deleted)
-    return [*lines, "Unless they belong to a database, apply the listed edits with:", *commands]
+    return [*lines, "Unless they belong to a database, apply the listed edits with:", *commands, *chmods]
 
 
 def _commands(slot: str, source: str, target: str, copied: Sequence[str], deleted: Sequence[str]) -> Iterator[str]:
+    if deleted:  # A directory may take the place of a deleted file.
+        yield f"  {shell_command('gary exec {} rm {}', slot, deleted)}"
     if copied:  # Unlike a copy of single files, this creates their directories.
         pack = shell_command("tar -c -C {} {}", source, [f"./{name}" for name in copied])
         yield f"  {pack} | {shell_command('gary cp - {}:{} --archive', slot, target)}"
-    if deleted:
-        yield f"  {shell_command('gary exec {} rm {}', slot, deleted)}"
+
+
+def _chmod_commands(slot: str, row: LeftEdits, copy: OwnCopy) -> Iterator[str]:
+    modes, paths = modes_in(copy.files or {}), dict[str, list[str]]()
+    for name in (edit["name"] for edit in row["edits"][:_SHOWN_MAX] if edit["change"] == "mode"):
+        paths.setdefault(modes[name], []).append(posixpath.normpath(posixpath.join(row["target"], _name(name))))
+    return (f"  {shell_command('gary exec {} chmod {} {}', slot, mode, names)}" for mode, names in paths.items())
 
 
 def _name(quoted: str) -> str:

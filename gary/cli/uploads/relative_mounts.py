@@ -16,7 +16,8 @@ from gary.cli.uploads.tar_archives import CannotUpload, Tree, empty_tree, packed
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
-from gary.uploads.content_hashes import LISTED_FILES_MAX, file_digests, hash_of, portable
+from gary.spec.upload_modes import hash_modes
+from gary.uploads.content_hashes import LISTED_FILES_MAX, file_digests, file_modes, hash_of, portable
 
 _NAMED_MAX = 3
 
@@ -27,7 +28,11 @@ class OwnCopy:
 
     source: str
     imprint: str
-    files: Mapping[str, str] | None
+    files: Mapping[str, str] | None = None
+    modes: str = ""
+
+    def describe(self, mount: Mount) -> Mount:
+        return replace(mount, imprint=self.imprint, replaces=(self.modes,) if self.modes else ())
 
 
 class RelativeMounts:
@@ -73,7 +78,8 @@ class RelativeMounts:
             payload = self._payload(mount, {}, is_whole=mount.beside not in updated)
             if payload and not is_packed:  # The user may have saved a file since the scan.
                 self.copies[mount.beside] = self._read_copy(mount.source)
-            return replace(mount, payload=payload, imprint=self.copies[mount.beside].imprint if payload else UNKNOWN)
+            copy = self.copies[mount.beside] if payload else OwnCopy(mount.source, UNKNOWN)
+            return copy.describe(replace(mount, payload=payload))
 
         return replace(service, mounts=tuple(map(filled, service.mounts)))
 
@@ -101,9 +107,11 @@ class RelativeMounts:
 
         try:
             imprint = hash_of(noted(file_digests(Path(source), self._size_bytes_max, math.inf, inner.__contains__)))
+            modes = file_modes(Path(source), self._size_bytes_max, math.inf, inner.__contains__)
         except OSError:
-            return OwnCopy(source, "" if _is_missing(source) else UNKNOWN, None)
-        return OwnCopy(source, imprint, portable(first) if len(first) <= LISTED_FILES_MAX else None)
+            return OwnCopy(source, "" if _is_missing(source) else UNKNOWN)
+        files = portable(first, modes)
+        return OwnCopy(source, imprint, files if len(first) <= LISTED_FILES_MAX else None, hash_modes(files))
 
     def _scan_mount(self, service: Service, mount: Mount) -> Mount:
         if not mount.beside:
@@ -113,7 +121,7 @@ class RelativeMounts:
         if has_initial_contents(service, mount):
             if mount.beside not in self.copies:
                 self.copies[mount.beside] = self._read_copy(mount.source)
-            return replace(mount, imprint=self.copies[mount.beside].imprint)
+            return self.copies[mount.beside].describe(mount)
         if not mount.read_only:
             return mount.of_the_host()
         if outer := [beside for source, beside in self._written.items() if is_within(mount.source, source)]:

@@ -106,13 +106,13 @@ class DeploymentContent:
         if all(mount.read_only or mount.payload is None for mount in service.mounts):
             return set()
         state, node = self._state, self._node.node
-        renewed = set(edited_sources(with_versions(state, service)))
+        renewed = set(edited_sources(with_versions(state, node, service)))
         return renewed.union(*(seedable(state, node, slot, service) for slot in self._slots(service)))
 
     def _enclosing(self, service: Service) -> tuple[Mount, ...]:
         slots = self._slots(service) if service.mounts else ()
         outer = (mount for slot in slots for mount in enclosing_mounts(self._state, self._node.node, slot, service))
-        return (*outer, *edited_around(self._state, service))
+        return (*outer, *edited_around(self._state, self._node.node, service))
 
     def _slots(self, service: Service) -> list[Slot]:
         return [

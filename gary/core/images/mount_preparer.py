@@ -127,7 +127,7 @@ class MountPreparer:
         request, new = _with_live_directories(request, (*self._creatable(deployment.local_state, request), *absolute))
         service, state = request.service, deployment.local_state
         outer = enclosing_mounts(state, here.node, labels.slot, service)
-        around = () if only_creates else edited_around(state, service)
+        around = () if only_creates else edited_around(state, here.node, service)
         # That runtime rejects mounts with its own error.
         if not (has_files(service) or new or outer or around) or runtime == RuntimeName.PROCESS:
             operate(request)
@@ -152,7 +152,7 @@ class MountPreparer:
         if only_creates:  # The previous container may still be writing.
             to_prepare = replace(to_prepare, mounts=tuple(replace(mount, replaces=()) for mount in to_prepare.mounts))
         else:
-            to_prepare = with_versions(state, to_prepare)
+            to_prepare = with_versions(state, here.node, to_prepare)
         edited = tuple(uploaded_path(state, source) for source in edited_sources(to_prepare))
         self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)

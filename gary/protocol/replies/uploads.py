@@ -9,7 +9,7 @@ from typing import TypedDict
 
 
 class LeftEdit(TypedDict):
-    """``change``: ``added``, ``changed`` or ``deleted``. ``is_conflict``: the file has changed on the host too."""
+    """``change``: ``added``, ``changed``, ``deleted`` or ``mode``. ``is_conflict``: the host's file has changed too."""
 
     name: str
     change: str
@@ -42,6 +42,8 @@ class InspectUploadReply(TypedDict):
 
     version: str
     identity: str
+    modes: str
+    applied: str
     files: dict[str, str]
 
 

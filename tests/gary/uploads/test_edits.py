@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import io
 import itertools
+import math
 import os
 import shutil
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,13 +20,15 @@ from hypothesis import strategies as st
 
 from gary.cli.uploads.tar_archives import packed, survey
 from gary.core.host.host_policy import Policy
-from gary.core.io.upload_requests import InspectUpload, UploadedPath
+from gary.core.io.upload_requests import InspectUpload, ListUpload, UploadedPath
 from gary.core.volumes.path_search import OTHER
+from gary.spec import Mount, MountType, Payload
 from gary.spec.host_data import UNKNOWN
+from gary.spec.upload_modes import hash_modes
 from gary.uploads import edits
-from gary.uploads.content_hashes import content_hash_of
+from gary.uploads.content_hashes import content_hash_of, file_modes, portable
 from gary.uploads.errors import MountError
-from gary.uploads.inspection import inspect_upload
+from gary.uploads.inspection import inspect_upload, list_upload
 
 Files = Mapping[str, str]
 """The text of each file. A text that begins with ``@`` is the target of a link, and the name ``.`` is a single file."""
@@ -62,12 +66,20 @@ class Site:
         self.path = create(directory / "host" / "site", first)
         self.uploaded = UploadedPath(str(self.path), size_bytes_max=10_000, **fields)
         self.versions = {content_hash_of(self.path)}
+        self._archives = [b"".join(packed(survey(self.path, 10**6), {}))]
 
-    def upload(self, files: Files) -> Callable[[], None]:
+    def upload(self, files: Files, modes: Mapping[str, int] | None = None) -> Callable[[], None]:
         own = create(self._directory / str(next(self._count)), files)
-        archive, outdated = b"".join(packed(survey(own, 10**6), {})), self.versions - {content_hash_of(own)}
+        for name, mode in (modes or {}).items():
+            (own / name).chmod(mode)
+        archive, outdated, others = b"".join(packed(survey(own, 10**6), {})), set(self.versions), list(self._archives)
+        self._archives.append(archive)
         self.versions.add(content_hash_of(own))
-        return lambda: edits.apply_edits(self.path, self.uploaded, outdated, lambda: io.BytesIO(archive))
+        word = hash_modes(portable((), file_modes(own, 10**6, math.inf, lambda name: False)))
+        mount = Mount(MountType.BIND, str(self.path), "/site", imprint=content_hash_of(own), replaces=(*outdated, word))
+        return lambda: edits.apply_edits(
+            self.path, self.uploaded, mount, lambda: io.BytesIO(archive), map(io.BytesIO, others)
+        )
 
     def deploy(self, files: Files) -> Files:
         self.upload(files)()
@@ -213,6 +225,86 @@ def test_a_changed_file_keeps_the_owner_that_the_service_has_set(tmp_path: Path)
     os.chown(site.path / "index", 33, 34)
     site.deploy(NEW)
     assert [(site.path / name).stat().st_uid for name in ("index", "added")] == [33, 0]
+
+
+@pytest.mark.parametrize(("old", "new"), [({".": "on"}, {".": "off"}), ({"a": ""}, {"a": "", "job": "1"})])
+@pytest.mark.parametrize("is_seeded", [False, True])
+def test_a_write_that_equals_an_earlier_upload_is_kept(tmp_path: Path, old: Files, new: Files, is_seeded: bool) -> None:
+    site = Site(tmp_path, old)
+    versions, start = ("other", *site.versions), site.upload(new)
+    create(site.path, new if is_seeded else old)
+    start()
+    if "job" in new:
+        (site.path / "job").unlink()
+    create(site.path, old)
+    start()
+    found = inspect_upload(InspectUpload(site.uploaded, versions, {}, ()), None, Policy())
+    assert (found.version, found.applied != "", site.deploy(dict.fromkeys(new, "later"))) == (OTHER, True, old)
+    site.deploy(old)
+    assert site.deploy(new) == new
+
+
+def test_a_mode_is_applied_only_once(tmp_path: Path) -> None:
+    site = Site(tmp_path, OLD)
+    (start := site.upload(OLD, {"index": 0o755}))()
+    (site.path / "index").chmod(0o700)
+    start()
+    assert modes(site.path, "index") == [0o700]
+
+
+def test_an_edit_that_an_open_file_keeps_out_arrives_at_the_next_start(tmp_path: Path) -> None:
+    for step in itertools.count():
+        (directory := tmp_path / str(step)).mkdir()
+        site = Site(directory, {".": "one"})
+        start = site.upload({".": "two"})
+        with ExitStack() as stack:
+
+            def hold(path: Path = site.path, stack: ExitStack = stack) -> None:
+                with suppress(BlockingIOError):
+                    stack.callback(os.close, os.open(path, os.O_WRONLY | os.O_NONBLOCK))
+
+            if not interrupted(start, step, hold):
+                break
+        start()
+        assert read(site.path) == {".": "two"}, step
+
+
+def modes(root: Path, *names: str) -> list[int]:
+    return [(root / name).stat().st_mode & 0o7777 for name in names]
+
+
+@pytest.mark.parametrize("files", [OLD, {**OLD, "index": "two", "gone": "two"}])
+def test_the_users_modes_arrive_and_the_services_other_modes_stay(tmp_path: Path, files: Files) -> None:
+    site = Site(tmp_path, OLD)
+    for name in ("gone", "deep/er", "same"):
+        (site.path / name).chmod(0o701)
+    site.upload(files, {".": 0o777, "index": 0o4755, "deep": 0o1777, "same": 0o640})()
+    assert modes(site.path, ".", "index", "deep", "same") == [0o777, 0o755, 0o1777, 0o640]
+    assert (modes(site.path, "gone", "deep/er"), read(site.path)) == ([0o701, 0o701], files)
+
+
+def test_a_single_file_gets_a_new_mode_unless_it_is_written(tmp_path: Path) -> None:
+    site = Site(tmp_path, {".": "one"})
+    site.upload({".": "one"}, {".": 0o750})()
+    site.path.write_text("own")
+    site.upload({".": "one"}, {".": 0o700})()
+    assert modes(site.path, ".") == [0o750]
+
+
+def test_a_checkout_its_upload_and_its_host_have_the_same_hash_of_modes(tmp_path: Path) -> None:
+    site = Site(tmp_path, {**OLD, ".gitignore": "", "db/rows": ""}, inner=frozenset({"db"}))
+    (site.path / "empty").mkdir()
+
+    def hashes() -> set[str]:
+        payload = Payload.of(b"".join(packed(survey(site.path, 10**6), {})))
+        listed = list_upload(ListUpload("id", payload, site.uploaded.inner), lambda _, p: io.BytesIO(p.data or b""))
+        own = portable((), file_modes(site.path, 10**6, math.inf, "db".__eq__))
+        request = InspectUpload(site.uploaded, (content_hash_of(site.path, skips="db".__eq__),), {}, ())
+        return {hash_modes(listed), hash_modes(own), inspect_upload(request, None, Policy()).modes}
+
+    before = hashes()
+    (site.path / "empty").chmod(0o707)
+    assert (len(before), len(before | hashes())) == (1, 2)
 
 
 def test_an_interrupted_edit_is_forgotten_once_a_restore_has_replaced_the_directory(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import io
 import os
 import tarfile
@@ -15,10 +16,11 @@ from typing import Any
 import pytest
 
 from gary.core.host.host_policy import Policy
+from gary.core.io.upload_requests import UploadedPath
 from gary.daemon.access.host_access import check_links
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from gary.spec.host_data import UNKNOWN
+from gary.spec.host_data import FILE, UNKNOWN
 from gary.transfer.images.blob_store import Store
 from gary.uploads.archives import remove
 from gary.uploads.directories import MountDirs
@@ -204,3 +206,15 @@ def test_an_absolute_path_is_created_only_below_an_existing_base(node: Node) -> 
     (node.data / "rows").touch()
     create(node.data, Path("/"))
     assert (node.data / "rows").exists()
+
+
+def test_modes_are_compared_with_the_earlier_uploads_that_the_host_still_has(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    first, second, lost = (packed(entry(".", b"one", mode=mode)) for mode in (0o644, 0o755, 0o600))
+    node.prepare(node.mount(first, imprint=(imprint := FILE + hashlib.sha256(b"one").hexdigest())))
+    uploads = (replace(lost, data=None), node.stored(first), second)
+    service = Service("web", mounts=(node.mount(second, imprint=imprint, replaces=(imprint,)),))
+    node.files.prepare(
+        "shop", "f2", service, [], edited=[UploadedPath(str(node.data), size_bytes_max=9, uploads=uploads)]
+    )
+    assert node.data.stat().st_mode & 0o777 == 0o755

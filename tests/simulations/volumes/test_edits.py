@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Constraint, Dependency, Payload, Service, Spec, to_json
+from gary.core.deployments.volumes.initial_contents import edited_sources, with_versions
+from gary.spec import Constraint, Dependency, Mount, Payload, Service, Spec, to_json
 from gary.spec.host_data import EMPTY
+from gary.spec.upload_modes import hash_modes
 from simulations.cluster import Cluster
 from tests.simulations.replication.test_data_coverage import Shop, compose
 from tests.simulations.support import is_whole, replace_with_release
@@ -51,6 +53,49 @@ def test_a_path_follows_the_users_copy_until_the_service_writes_to_it(kind: str)
     answer = deploy(cluster, shop(beside(f"{kind}3")))
     assert (answer["generation"], answer["kept_mounts"], answer["seeds_needless"]) == (3, ["data"], ["data"])
     assert (on_disks(cluster), causes(cluster, f"{kind}3")) == ([{DATA: f"{kind}written"}], ["written"])
+
+
+def with_modes(version: str, modes: str) -> Mount:
+    return replace(beside(version), payload=Payload.of(modes.encode()), replaces=(hash_modes({".": f" {modes}"}),))
+
+
+def is_edited_at_start(cluster: Cluster) -> bool:
+    agent = home(cluster).agent
+    (state,) = (each.state for each in agent.deployments.values() if each.name == "shop")
+    return bool(edited_sources(with_versions(state, agent.here.node, state.services["web"])))
+
+
+@both_kinds
+def test_a_change_of_modes_is_an_edit_until_the_service_writes(kind: str) -> None:
+    cluster = cluster_with_data()
+    for _ in range(2):
+        assert deploy(cluster, shop(with_modes(f"{kind}1", "a")))["generation"] == 1
+    before, was_edited = containers(cluster), is_edited_at_start(cluster)
+    assert deploy(cluster, shop(with_modes(f"{kind}1", "b")))["updated_mounts"] == ["data"]
+    assert (before & containers(cluster), was_edited, is_edited_at_start(cluster)) == (set(), False, True)
+    run(cluster, "rollback")
+    assert is_edited_at_start(cluster)
+    home(cluster).files.own[DATA] = f"{kind}written"
+    answer = deploy(cluster, shop(with_modes(f"{kind}1", "c")))
+    assert (answer["generation"], answer["kept_mounts"]) == (3, ["data"])
+
+
+def test_an_upload_without_a_hash_of_modes_is_replaced_only_if_its_modes_differ() -> None:
+    cluster = cluster_with_data()
+    deploy(cluster, shop(replace(with_modes("tree:1", "755"), replaces=())))
+    emptied = replace(with_modes(EMPTY, "700"), source="/srv/other/data")
+    mounts = with_modes("tree:1", "755"), emptied, with_modes("tree:1", "777")
+    assert [deploy(cluster, shop(mount))["generation"] for mount in mounts] == [1, 1, 2]
+
+
+def test_a_rollback_says_that_the_hosts_own_checkout_stays_and_no_deploy_changes_its_modes() -> None:
+    cluster = cluster_with_data()
+    for version in ("file:1", "file:2"):
+        cluster.hosts[0].files.own[DATA] = version
+        deploy(cluster, shop(with_modes(version, "a")))
+    assert deploy(cluster, shop(with_modes("file:2", "b")), at=2)["generation"] == 2
+    answer = cluster.answer(cluster.hosts[0], "rollback", {"app": "shop"})
+    assert f"./data is not rolled back, and keeps its files on {cluster.hosts[0].name}" in str(answer["notes"])
 
 
 def test_a_directory_gets_its_first_files_and_loses_its_last() -> None:

@@ -11,6 +11,7 @@ from gary.core.commands.deploy.generations import change
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replies import status_json
+from gary.core.commands.volumes.mounts.edits import rollback_notes
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history
@@ -96,7 +97,9 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
         "from_stamp": stamp,
         "old_secrets": old_secrets(state.spec, spec),
     }
-    return await change(here, deployment, spec, command, plan)
+    notes = list(rollback_notes(state, spec, here.cluster.display_name))
+    answer = await change(here, deployment, spec, command, plan)
+    return {**answer, "notes": [*answer["notes"], *notes]}
 
 
 def _target(state: State, number: int | None, hint: str) -> Generation:

@@ -10,12 +10,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.data_mounts import is_replicated_path
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.io.upload_requests import UploadedPath
-from gary.model.frozen_text import IN_PLACE
+from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.model.identity import NodeId, Slot, service_of
-from gary.spec import Mount, Service
+from gary.spec import Mount, Payload, Service
 from gary.spec.host_data import EMPTY, FILE, TREE, has_initial_contents, is_within
+from gary.spec.upload_modes import modes_of
 
 SIZE_MARGIN_BYTES = 2**24
 """How much larger than the known uploads a path may be, and still be compared. It may have one that is forgotten."""
@@ -56,26 +58,28 @@ def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -
     return tuple(found[source] for source in sorted(found))
 
 
-def edited_around(state: State, service: Service) -> tuple[Mount, ...]:
+def edited_around(state: State, node: NodeId, service: Service) -> tuple[Mount, ...]:
     """Return other services' mounts with edits that contain a path that ``service`` reads. It may start before them."""
     read = _read_sources(service)
     current = _current_uploads(state) if read else {}
     own = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
     around = (source for source in sorted(current.keys() - own) if any(is_within(path, source) for path in read))
-    return tuple(current[source] for source in around if _has_edits(_widened(state, current[source])))
+    return tuple(current[source] for source in around if _has_edits(_widened(state, node, current[source])))
 
 
-def with_versions(state: State, service: Service) -> Service:
+def with_versions(state: State, node: NodeId, service: Service) -> Service:
     """Return ``service`` with all the versions that each of its writable mounts replaces when a container starts.
 
     Later versions count too, so that a rollback restores the files. A mount with an outdated upload replaces none.
     """
     written = [mount for mount in service.mounts if has_initial_contents(service, mount)]
-    current = {source: mount.imprint for source, mount in _current_uploads(state).items()} if written else {}
+    current = _current_uploads(state) if written else {}
 
     def widened(mount: Mount) -> Mount:
-        is_current = mount in written and current.get(mount.source) == mount.imprint
-        return _widened(state, mount) if is_current else replace(mount, replaces=())
+        newest = current.get(mount.source) if mount in written else None
+        if newest is None or (newest.imprint, modes_of(newest)) != (mount.imprint, modes_of(mount)):
+            return replace(mount, replaces=())
+        return _widened(state, node, mount)
 
     return replace(service, mounts=tuple(map(widened, service.mounts)))
 
@@ -83,6 +87,15 @@ def with_versions(state: State, service: Service) -> Service:
 def edited_sources(service: Service) -> list[str]:
     """Return the sources that may have to be edited for a service that ``with_versions`` has returned."""
     return sorted({mount.source for mount in service.mounts if _has_edits(mount)})
+
+
+def is_checkout(state: State, mount: Mount, node: NodeId) -> bool:
+    """Whether the path of a mount on ``node`` is the user's own copy, which gets no edits.
+
+    Replication copies a single file, but takes a directory out of its checkout. What appears there is incomplete.
+    """
+    is_original = ORIGINAL_AT + node in mount.replaces
+    return is_original and not (mount.imprint.startswith(FILE) and is_replicated_path(state, mount.source))
 
 
 def is_version(word: str) -> bool:
@@ -105,10 +118,11 @@ def later_versions(state: State, mount: Mount) -> set[str]:
 def uploaded_path(state: State, source: str) -> UploadedPath:
     """Describe the path of a writable mount. The empty files of earlier mounts are still there, so all specs count."""
     inner = {other for other in _current_uploads(state) if other != source and is_within(other, source)}
-    mount_points, size_bytes = set[str](), 0
+    mount_points, size_bytes, uploads = set[str](), 0, dict[str, Payload]()
     for service, mount in _all_mounts(state):
         if mount.source == source and mount.payload is not None:
             size_bytes = max(size_bytes, mount.payload.size_bytes)
+            uploads |= {} if mount.read_only else {mount.payload.digest: mount.payload}
         if has_initial_contents(service, mount):
             top = posixpath.normpath(mount.target)
             given = [each.target for each in service.mounts] + [file.target for file in service.files]
@@ -119,7 +133,9 @@ def uploaded_path(state: State, source: str) -> UploadedPath:
     def relative(paths: set[str]) -> frozenset[str]:
         return frozenset(posixpath.relpath(path, source) for path in paths) - {"."}
 
-    return UploadedPath(source, relative(inner), relative(mount_points), size_bytes + SIZE_MARGIN_BYTES)
+    return UploadedPath(
+        source, relative(inner), relative(mount_points), size_bytes + SIZE_MARGIN_BYTES, tuple(uploads.values())
+    )
 
 
 def _read_sources(service: Service) -> list[str]:
@@ -127,12 +143,14 @@ def _read_sources(service: Service) -> list[str]:
     return [mount.source for mount in service.mounts if mount.read_only and mount.beside and mount.payload is None]
 
 
-def _widened(state: State, mount: Mount) -> Mount:
-    return replace(mount, replaces=tuple(sorted({*mount.replaces, *later_versions(state, mount)})))
+def _widened(state: State, node: NodeId, mount: Mount) -> Mount:
+    """A mount that replaces its own content hash edits modes, which it must not do in the user's checkout."""
+    spared = {mount.imprint} if is_checkout(state, mount, node) else set()
+    return replace(mount, replaces=tuple(sorted({*mount.replaces, *later_versions(state, mount)} - spared)))
 
 
 def _has_edits(mount: Mount) -> bool:
-    return mount.payload is not None and any(is_version(each) and each != mount.imprint for each in mount.replaces)
+    return mount.payload is not None and any(map(is_version, mount.replaces))
 
 
 def _current_uploads(state: State) -> dict[str, Mount]:

@@ -219,10 +219,22 @@ def left_edits(*edits: tuple[str, str, bool], cause: str = "written") -> dict[st
 def test_edits_that_stay_behind_are_named_with_commands_and_not_uploaded(project: Project) -> None:
     project.agent.commands.answers["left_edits"] = left_edits(("sub/b", "added", False), ("a%20b", "deleted", False))
     output = project.deploy("volumes: ['./conf:/etc/app']", seeds_needless=["conf"], kept_mounts=["conf"], changes=[])
-    assert (project.web.mounts[0].payload, list(project.sent("left_edits")["files"])) == (None, ["a", "sub/b"])
+    assert (project.web.mounts[0].payload, {*project.sent("left_edits")["files"]}) == (None, {".", "a", "sub", "sub/b"})
     assert "warning: your edits in ./conf stay behind, because why added sub/b deleted a b" in output
-    assert "./sub/b | gary " in output
-    assert "exec shop/web/1 rm '/etc/app/a b'" in output
+    assert output.index("exec shop/web/1 rm '/etc/app/a b'") < output.index("./sub/b | gary ")
+
+
+@pytest.mark.parametrize(("path", "name", "target"), [("conf", "a", "/etc/app/a"), ("conf/a", ".", "/etc/app")])
+def test_a_new_mode_is_sent_as_an_edit_and_has_a_command(project: Project, path: str, name: str, target: str) -> None:
+    project.deploy(volumes := f"volumes: ['./{path}:/etc/app']")
+    first = project.web.mounts[0]
+    (project.directory / "conf/a").chmod(0o751)
+    (row,) = left_edits((name, "mode", False))["hosts"]
+    project.agent.commands.answers["left_edits"] = {"hosts": [{**row, "path": path}]}
+    output = project.deploy(volumes, seeds_needless=[path], kept_mounts=[path])
+    assert (project.web.mounts[0].imprint, project.web.mounts[0].replaces != first.replaces) == (first.imprint, True)
+    assert f"exec shop/web/1 chmod 751 {target}" in output
+    assert {"tar", "dd"}.isdisjoint(output.split())
 
 
 def test_no_command_overwrites_a_file_that_the_service_has_changed_too(project: Project) -> None:

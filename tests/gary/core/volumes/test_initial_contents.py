@@ -66,7 +66,7 @@ def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node:
         MountPlan(),
     )
     state = after(MOUNT, *spec.services[0].mounts, MOUNT)
-    assert with_versions(state, state.services["web"]).mounts[0].replaces == undone
+    assert with_versions(state, "a", state.services["web"]).mounts[0].replaces == undone
 
 
 @pytest.mark.parametrize(

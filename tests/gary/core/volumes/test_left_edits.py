@@ -13,7 +13,7 @@ DIGESTS = st.sampled_from(["", "a", "b", "c"])
 
 def left(previous: str, last: str, own: str, on_host: str) -> tuple[str, bool] | None:
     versions = Versions(*({"file": digest} if digest else {} for digest in (own, last, previous)))
-    edit = versions.left("file", on_host) if "file" in versions.edited() else None
+    edit = next(versions.left("file", on_host), None) if "file" in versions.edited() else None
     return edit and (edit["change"], edit["is_conflict"])
 
 
@@ -38,3 +38,18 @@ def test_an_edit_is_named_with_its_kind(digests: tuple[str, str, str, str], expe
 def test_neither_a_copied_edit_nor_a_write_of_the_service_is_named(first: str, second: str, third: str) -> None:
     assert left(first, second, third, on_host=third) is None
     assert left(first, first, first, on_host=second) is None
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        (("a 644", "a 644", "a 755", "other 600"), ("mode", False)),
+        (("a 644", "a 755", "a 755", "a 644"), ("mode", False)),
+        ((" 755", " 755", " 777", "directory 755"), ("mode", False)),
+        (("a 644", "a 644", "a 755", "a 755"), None),
+        (("a 644", "a 644", "a 644", "a 600"), None),
+        (("a 644", "a 644", " 755", "directory 755"), None),
+    ],
+)
+def test_only_the_users_change_of_a_mode_is_named(values: tuple[str, str, str, str], expected: object) -> None:
+    assert left(*values) == expected

@@ -6,6 +6,7 @@ Only members may ask. They could mount the path anyway, and learn only whether i
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -16,34 +17,54 @@ from gary.core.commands.peers import older_version
 from gary.core.commands.volumes.mounts.carry_over import slots_writing, writable_relative_mounts
 from gary.core.commands.volumes.mounts.edits import TOO_OLD, Seen, uploaded_versions
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.volumes.initial_contents import uploaded_path
-from gary.core.io.upload_requests import INSPECTION_S, InspectedUpload, InspectUpload
+from gary.core.deployments.volumes.initial_contents import uploaded_path, version_of
+from gary.core.io.upload_requests import INSPECTION_S, LISTED_BYTES_MAX, InspectedUpload, InspectUpload
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
-from gary.protocol.reading import read
+from gary.protocol.reading import read, read_or_none
 from gary.spec import Mount, SpecError
 from gary.spec.files import shown_path
-from gary.spec.host_data import FILE, UNKNOWN
+from gary.spec.host_data import EMPTY, FILE, UNKNOWN
+from gary.spec.upload_modes import hash_modes, modes_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.uploads import InspectUploadReply
 
 ANSWER_WAIT_S: Final = 2 * INSPECTION_S
+ASKED_MAX: Final = 8
 SINCE: Final = (0, 18)
 _LARGER_BYTES_MAX: Final = 1 << 30
 
 
 async def search_edited(here: CommandedNode, deployment: Deployment, edited: Sequence[Mount]) -> dict[str, Seen]:
-    """Return what the hosts have at the path of each deployed mount that the user has ``edited``."""
-    searches = {
-        mount.beside: inspect_hosts(here, deployment, deployed_mount(deployment, mount.beside), mount.imprint)
-        for mount in edited
-    }
-    found = await here.tasks.all_of(searches)
-    return {
-        path: {node: each.version if each else None for node, each in hosts.items()} for path, hosts in found.items()
-    }
+    """Return what the hosts have at the path of each of the ``edited`` mounts, if it does differ from its upload."""
+    found = await here.tasks.all_of({mount.beside: _search(here, deployment, mount) for mount in edited})
+    return {path: seen for path, seen in found.items() if seen is not None}
+
+
+async def _search(here: CommandedNode, deployment: Deployment, mount: Mount) -> Seen | None:
+    before = deployed_mount(deployment, mount.beside)
+    modes = modes_of(mount) if mount.imprint == before.imprint else None
+    if modes and not modes_of(before):
+        files = await uploaded_files(here, deployment, before)
+        if files is None or hash_modes(files) == modes:
+            return None
+    hosts = await inspect_hosts(here, deployment, before, mount.imprint)
+    return {node: (modes if each.modes == modes else each.version) if each else None for node, each in hosts.items()}
+
+
+async def uploaded_files(here: CommandedNode, deployment: Deployment, mount: Mount) -> Mapping[str, str] | None:
+    """Ask the members in turn for the files of a mount's upload. Not all of them have a large one."""
+    if mount.payload is None:
+        return {} if version_of(mount) == EMPTY else None
+    peers = deployment.sync.live_peers()[:ASKED_MAX]
+    arguments = {"deployment": deployment.id, "digest": mount.payload.digest}
+    for node in (here.node, *peers) if mount.payload.size_bytes <= LISTED_BYTES_MAX else ():
+        with suppress(CommandError):
+            reply = await here.tasks.call(node, ops.LIST_UPLOAD, arguments, ANSWER_WAIT_S)
+            return read_or_none(dict[str, str], reply.get("files"))
+    return None
 
 
 async def inspect_hosts(
@@ -90,7 +111,13 @@ async def inspect(here: CommandedNode, command: Command, deployment: Deployment)
     except CommandError as error:
         here.events.tell("volumes", f"cannot check {mount.source} for writes: {error.message}", deployment=state.name)
         found = InspectedUpload(UNKNOWN)
-    return {"version": found.version, "identity": found.identity, "files": dict(found.files)}
+    return {
+        "version": found.version,
+        "identity": found.identity,
+        "files": dict(found.files),
+        "modes": found.modes,
+        "applied": found.applied,
+    }
 
 
 def deployed_mount(deployment: Deployment, path: str) -> Mount:

@@ -6,22 +6,22 @@ service's data. The host checks that again before each start (``gary.uploads.edi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
 from typing import Final
 
 from gary.core.commands.node_names import listed
-from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
+from gary.core.commands.volumes.mounts.carry_over import slots_writing, writable_relative_mounts
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.data_mounts import is_replicated_path
-from gary.core.deployments.volumes.initial_contents import is_version, later_versions, version_of
+from gary.core.deployments.volumes.initial_contents import is_checkout, is_version, later_versions, version_of
 from gary.core.volumes.path_search import OTHER
 from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.model.identity import NodeId
 from gary.spec import Mount, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, UNKNOWN
+from gary.spec.upload_modes import modes_of
 
 VERSIONS_MAX: Final = 16
 """How many earlier versions of a path are remembered. A host whose copy is older treats it as written."""
@@ -29,7 +29,10 @@ TOO_OLD: Final = "too old"
 """In place of a host's version: its agent cannot look, and applies only the edits of single files."""
 
 Seen = Mapping[NodeId, str | None]
-"""For each host on which a service writes to a path, ``InspectedUpload.version``, or None if it has not answered."""
+"""For each host on which a service writes to a path, ``InspectedUpload.version``, or None if it has not answered.
+
+If only modes are edited, a host that already has them has their hash instead.
+"""
 
 
 class Obstacle(StrEnum):
@@ -41,6 +44,7 @@ class Obstacle(StrEnum):
     OTHER_TYPE = auto()
     OLD_AGENT = auto()
     NOT_RESTARTED = auto()
+    OLD_MODES = auto()
 
     def describe(self, hosts: str) -> str:
         return {
@@ -48,8 +52,9 @@ class Obstacle(StrEnum):
             Obstacle.CHECKOUT: f"it was deployed from the checkout on {hosts}, which no other checkout overwrites",
             Obstacle.UNREADABLE: f"on {hosts} it is a symbolic link, unreadable, or too large to check for writes",
             Obstacle.OTHER_TYPE: f"one of your copy and that on {hosts} is a file, and the other is a directory",
-            Obstacle.OLD_AGENT: f"Gary on {hosts} is too old to edit a directory; upgrade it, and deploy again",
+            Obstacle.OLD_AGENT: f"Gary on {hosts} is too old for this edit; upgrade it, and deploy again",
             Obstacle.NOT_RESTARTED: f"on {hosts} it is edited when the service next starts",
+            Obstacle.OLD_MODES: f"{hosts} still has the earlier modes",
         }[self]
 
 
@@ -62,13 +67,39 @@ class EditPlan:
 
 
 def edited_mounts(old: Spec | None, spec: Spec) -> list[Mount]:
+    """Return the mounts whose contents the user has edited, or whose modes may differ from the last upload."""
     known, mounts = writable_relative_mounts(old), writable_relative_mounts(spec)
-    return [mount for path, mount in mounts.items() if path in known and _is_edited(known[path], mount)]
+    return [
+        mount
+        for path, mount in mounts.items()
+        if (before := known.get(path))
+        if _has_new_contents(before, mount) or _may_have_new_modes(before, mount)
+    ]
 
 
-def _is_edited(before: Mount, mount: Mount) -> bool:
+def _has_new_contents(before: Mount, mount: Mount) -> bool:
     """Whether the user's copy of a path exists, and differs from its last upload."""
     return is_version(mount.imprint) and mount.imprint != version_of(before)
+
+
+def _may_have_new_modes(before: Mount, mount: Mount) -> bool:
+    is_same = before.payload is not None and mount.imprint == before.imprint
+    return is_same and modes_of(mount) not in ("", modes_of(before))
+
+
+def rollback_notes(state: State, target: Spec, name: Callable[[NodeId], str]) -> Iterator[str]:
+    """Yield a note for each path that a rollback to ``target`` leaves as the user has edited it on a host."""
+    earlier = writable_relative_mounts(target)
+    for path, mount in writable_relative_mounts(state.spec).items():
+        if path not in earlier:
+            continue
+        if hosts := [name(node) for node in slots_writing(state, mount, {}) if is_checkout(state, mount, node)]:
+            cause = f"on {listed(sorted(hosts))}, because it was deployed from the checkout there"
+        elif IN_PLACE + mount.imprint in mount.replaces and earlier[path].imprint != mount.imprint:
+            cause = "because it was edited on its host"
+        else:
+            continue
+        yield f"{shown_path(path)} is not rolled back, and keeps its files {cause}"
 
 
 def uploaded_versions(state: State, mount: Mount) -> tuple[str, ...]:
@@ -77,50 +108,66 @@ def uploaded_versions(state: State, mount: Mount) -> tuple[str, ...]:
     return tuple(filter(is_version, (*earlier, version_of(mount))))
 
 
-def obstacle(state: State, before: Mount, imprint: str, node: NodeId, version: str | None) -> Obstacle | None:
-    """Return why ``node``, which has ``version`` at the path of ``before``, would not get the contents ``imprint``."""
+def obstacle(
+    state: State, before: Mount, imprint: str, node: NodeId, version: str | None, modes: str = ""
+) -> Obstacle | None:
+    """Return why ``node``, which has ``version`` at the path of ``before``, would not get the contents ``imprint``.
+
+    ``modes``: the hash of the user's modes, if only those are edited.
+    """
     is_file = imprint.startswith(FILE)
-    if version == imprint:
+    if version == (modes or imprint):
         return None
-    # Replication copies a single file, but takes a directory out of its checkout. What appears there is incomplete.
-    if ORIGINAL_AT + node in before.replaces and not (is_file and is_replicated_path(state, before.source)):
+    if is_checkout(state, before, node):
         return Obstacle.CHECKOUT
     if version == TOO_OLD:
-        return None if is_file else Obstacle.OLD_AGENT
+        return None if is_file and not modes else Obstacle.OLD_AGENT
     if version and is_version(version):
         return None if version.startswith(FILE) == is_file else Obstacle.OTHER_TYPE
     return {OTHER: Obstacle.WRITTEN, UNKNOWN: Obstacle.UNREADABLE}.get(version or "")
 
 
 def choose_version(
-    state: State, before: Mount, mount: Mount, seen: Seen, client: NodeId, name: Callable[[NodeId], str], plan: EditPlan
+    state: State,
+    before: Mount,
+    mount: Mount,
+    seen: Seen | None,
+    client: NodeId,
+    name: Callable[[NodeId], str],
+    plan: EditPlan,
 ) -> tuple[Mount, list[str]]:
-    """Return the last upload of a path or the user's ``mount``, with notes. ``client``: the deploy's host."""
+    """Return the last upload of a path or the user's ``mount``, with notes. ``client``: the deploy's host.
+
+    ``seen`` is None if the search has found no edit.
+    """
     path, imprint = shown_path(mount.beside), mount.imprint
-    if not _is_edited(before, mount):
+    if seen is None:
         if imprint == before.imprint and any(map(is_version, before.replaces)):
             plan.updated.append(mount.beside)  # A write may have come before the last edit.
         return before, _notes_without_edit(before, mount)
     versions = uploaded_versions(state, before)
-    blocked = {node: why for node in seen if (why := obstacle(state, before, imprint, node, seen[node]))}
+    modes = "" if _has_new_contents(before, mount) else modes_of(mount)
+    blocked = {node: why for node in seen if (why := obstacle(state, before, imprint, node, seen[node], modes))}
     plan.kept += [mount.beside] if blocked else []
     # On such a host, the path may be the user's only copy, or the service may have written it.
     having = {
         node
         for node, version in seen.items()
-        if version == imprint and (imprint not in versions or ORIGINAL_AT + node in before.replaces)
+        if version == (modes or imprint) and (version not in versions or ORIGINAL_AT + node in before.replaces)
     }
     # A container sees an edit in its directory at once, but an editor may have replaced its single file.
-    waiting = seen.keys() - blocked.keys() - (set() if imprint.startswith(FILE) else having)
+    waiting = seen.keys() - blocked.keys() - (set() if imprint.startswith(FILE) and not modes else having)
     if Obstacle.CHECKOUT in blocked.values() or (seen and not waiting):
         return before, []
     plan.updated.append(mount.beside)
     unseen = sorted(name(node) for node in waiting if seen[node] in (None, TOO_OLD))
     proviso = f"; on {listed(unseen)} it is used only if the service has not written there" if unseen else ""
+    if modes:
+        having = {node for node in having if is_checkout(state, before, node)}
     if having:
         versions = (*(() if having == seen.keys() else versions), IN_PLACE + imprint)
     original = (ORIGINAL_AT + client,) if client in having else ()
-    edited = replace(mount, replaces=(*versions[-VERSIONS_MAX:], *original))
+    edited = replace(mount, replaces=(*versions[-VERSIONS_MAX:], *original, *filter(None, [modes_of(mount)])))
     return edited, [f"{path} has changed and will be uploaded{proviso}"]
 
 

@@ -29,6 +29,7 @@ from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents, is_within
+from gary.spec.upload_modes import modes_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +129,7 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     spec = with_sources(spec, former)
     chosen = writable_relative_mounts(spec)
     for path in sorted(chosen.keys() & known.keys()):
-        before, mount, seen = known[path], chosen[path], found.edited.get(path, {})
+        before, mount, seen = known[path], chosen[path], found.edited.get(path)
         chosen[path], notes = choose_version(state, before, mount, seen, hosts.client_node, hosts.name, plan.edits)
         plan.notes += notes
         # While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
@@ -222,7 +223,8 @@ def _with_replaced(state: State, mount: Mount, found: PathSearchResult, hosts: H
     was_mounted = any(mount.beside in writable_relative_mounts(spec) for spec in state.specs.values())
     is_upload = kind == TREE and (was_mounted or mount.beside in found.former)
     is_original = imprints.get(hosts.client_node) == mount.imprint and not is_upload
-    return replace(mount, replaces=(*sorted(earlier), *[ORIGINAL_AT + hosts.client_node] * is_original))
+    modes = [modes_of(mount)] if mount.imprint and modes_of(mount) else []
+    return replace(mount, replaces=(*sorted(earlier), *[ORIGINAL_AT + hosts.client_node] * is_original, *modes))
 
 
 def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts) -> None:

@@ -7,84 +7,101 @@ service has written is not named, and an edit that the user has copied to the ho
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
 from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.carry_over import slots_writing, writable_relative_mounts
-from gary.core.commands.volumes.mounts.edit_search import ANSWER_WAIT_S, deployed_mount, inspect_host, inspect_hosts
+from gary.core.commands.volumes.mounts.edit_search import deployed_mount, inspect_host, inspect_hosts, uploaded_files
 from gary.core.commands.volumes.mounts.edits import Obstacle, obstacle
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.initial_contents import is_version, uploaded_path, version_of
-from gary.core.io.upload_requests import LISTED_BYTES_MAX, InspectedUpload, ListUpload
+from gary.core.deployments.volumes.initial_contents import is_checkout, is_version, uploaded_path, version_of
+from gary.core.io.upload_requests import DIRECTORY, InspectedUpload, ListUpload
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, service_of
-from gary.protocol import operations as ops
-from gary.protocol.reading import read, read_or_none
+from gary.protocol.reading import read
 from gary.spec import Mount
-from gary.spec.host_data import EMPTY, UNKNOWN, has_initial_contents
+from gary.spec.host_data import UNKNOWN, has_initial_contents
+from gary.spec.upload_modes import digests_in, modes_in, modes_of, upload_id
 
 if TYPE_CHECKING:
     from gary.protocol.replies.uploads import LeftEdit, LeftEdits, LeftEditsReply, ListUploadReply
 
 COMPARED_MAX: Final = 2000
 NAMED_MAX: Final = 100
-ASKED_MAX: Final = 8
+_COMPARED: Final = (Obstacle.WRITTEN, Obstacle.CHECKOUT, Obstacle.OLD_MODES)
 
 Files = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """The digests of the user's files, of the last upload, and of the one before, which a write may have kept."""
+    """The listings of the user's files, of the last upload, and of the one before, which a write may have kept."""
 
     own: Files
     last: Files
     previous: Files
 
     def edited(self) -> dict[str, list[str]]:
-        """Return the digests that each edited file has had."""
+        """Return the digests that each edited name has had. Those with only a new mode come last."""
         every = self.own, self.last, self.previous
-        found = {name: {files.get(name, "") for files in every} for name in sorted(set[str]().union(*every))}
-        return {name: sorted(digests) for name, digests in found.items() if len(digests) > 1}
+        names, digests, modes = sorted(set[str]().union(*every)), [*map(digests_in, every)], [*map(modes_in, every)]
+        found = {name: sorted({files.get(name, "") for files in digests}) for name in names}
+        edited = [name for name in names if len(found[name]) > 1]
+        edited += (name for name in names if len({files[name] for files in modes if name in files}) > 1)
+        return {name: found[name] for name in edited}
 
-    def left(self, name: str, on_host: str) -> LeftEdit | None:
-        """Return the edit of a file that a host with the digest ``on_host`` lacks, if any."""
-        own, last, previous = (files.get(name, "") for files in (self.own, self.last, self.previous))
-        if on_host == own or (own == last and on_host != previous):
-            return None
-        change = "deleted" if not own else "changed" if on_host or last not in ("", own) else "added"
-        return {"name": name, "change": change, "is_conflict": on_host not in (last, previous)}
+    def left(self, name: str, on_host: str) -> Iterator[LeftEdit]:
+        """Yield the edits of a file or directory that a host lacks, if it has ``on_host`` in its listing."""
+        values = (*(files.get(name, "") for files in (self.own, self.last, self.previous)), on_host)
+        own, last, previous, there = (value.partition(" ")[0] for value in values)
+        there = "" if there == DIRECTORY and not own and name in self.own else there
+        if _is_left(own, last, previous, there):
+            change = "deleted" if not own else "changed" if there or last not in ("", own) else "added"
+            yield {"name": name, "change": change, "is_conflict": there not in (last, previous)}
+        is_same_type = bool(own) == bool(last) == bool(there)
+        own, last, previous, there = (value.partition(" ")[2] for value in values)
+        if is_same_type and own and last and there and _is_left(own, last, previous, there):
+            yield {"name": name, "change": "mode", "is_conflict": False}
+
+
+def _is_left(own: str, last: str, previous: str, on_host: str) -> bool:
+    return on_host != own and (own != last or on_host == previous)
 
 
 async def left_edits(here: CommandedNode, command: Command, deployment: Deployment) -> LeftEditsReply:
-    """``files`` and ``identity`` describe the user's copy, as in ``InspectedUpload``."""
-    state, imprint = deployment.state, command["imprint"]
+    """``files``, ``modes`` and ``identity`` describe the user's copy, as in ``InspectedUpload``."""
+    state, imprint, modes = deployment.state, command["imprint"], command["modes"] or ""
     mount = deployed_mount(deployment, command["path"])
     with rejecting_invalid_arguments():
         own = None if command["files"] is None else read(dict[str, str], command["files"], "files")
     hosts = await inspect_hosts(here, deployment, mount, imprint)
-    blocked = dict(_obstacles(state, mount, imprint, command["identity"], hosts))
-    versions = await _versions(here, deployment, mount, imprint, own) if blocked and own is not None else None
+    blocked = dict(_obstacles(state, mount, imprint, modes, command["identity"], hosts))
+    is_uploaded = imprint == mount.imprint and modes in ("", modes_of(mount))
+    versions = None
+    if blocked and own is not None:
+        versions = await _versions(here, deployment, mount, own, is_uploaded=is_uploaded)
     edited = dict(list(versions.edited().items())[:COMPARED_MAX]) if versions else {}
     arguments = {"path": mount.beside, "imprint": imprint, "files": edited}
-    asked = [node for node, why in blocked.items() if edited and why in (Obstacle.WRITTEN, Obstacle.CHECKOUT)]
+    asked = [node for node, why in blocked.items() if edited and why in _COMPARED]
     compared = await here.tasks.all_of({node: inspect_host(here, deployment, node, arguments) for node in asked})
     rows = []
     for node, why in blocked.items():
         found = compared.get(node)
         if versions is not None and found is not None and found.version != UNKNOWN:
-            edits = [edit for name in edited if (edit := versions.left(name, found.files.get(name, "")))]
-            is_left = bool(edits) or len(edited) == COMPARED_MAX
+            has_last = found.applied == upload_id(mount) and why is not Obstacle.OLD_MODES
+            since = replace(versions, previous=versions.last) if has_last else versions
+            edits = [edit for name in edited for edit in since.left(name, found.files.get(name, ""))]
+            is_left = bool(edits) or (len(edited) == COMPARED_MAX and why is not Obstacle.OLD_MODES)
         elif versions is not None and why is not Obstacle.NOT_RESTARTED:
-            edits = [edit for name in edited if (edit := versions.left(name, versions.last.get(name, "")))]
+            edits = [edit for name in edited for edit in versions.left(name, versions.last.get(name, ""))]
             is_left = bool(edits)
         else:
-            edits, is_left = [], why is Obstacle.NOT_RESTARTED or imprint != mount.imprint
+            is_edited = imprint != mount.imprint or (not is_uploaded and modes_of(mount) != "")
+            edits, is_left = [], why is Obstacle.NOT_RESTARTED or is_edited
         if is_left:
             rows.append(_row(state, mount, node, here.cluster.display_name(node), why, edits))
     return {"hosts": rows}
@@ -99,45 +116,45 @@ async def list_upload(here: CommandedNode, command: Command, deployment: Deploym
 
 
 def _obstacles(
-    state: State, mount: Mount, imprint: str, identity: str | None, hosts: Mapping[NodeId, InspectedUpload | None]
+    state: State,
+    mount: Mount,
+    imprint: str,
+    modes: str,
+    identity: str | None,
+    hosts: Mapping[NodeId, InspectedUpload | None],
 ) -> Iterator[tuple[NodeId, Obstacle]]:
     for node, found in hosts.items():
-        if found is None or found.version in ("", imprint) or found.identity == identity:
+        if found is None or not found.version or found.identity == identity:
             continue
-        if why := obstacle(state, mount, imprint, node, found.version):
+        if found.version == imprint:
+            is_own = is_checkout(state, mount, node)
+            if modes not in ("", found.modes) and (is_own or (imprint, modes) == (mount.imprint, modes_of(mount))):
+                yield node, Obstacle.CHECKOUT if is_own else Obstacle.OLD_MODES
+        elif why := obstacle(state, mount, imprint, node, found.version, modes if imprint == mount.imprint else ""):
             yield node, why
         elif imprint == mount.imprint and is_version(found.version):
             yield node, Obstacle.NOT_RESTARTED
 
 
 async def _versions(
-    here: CommandedNode, deployment: Deployment, mount: Mount, imprint: str, own: Files
+    here: CommandedNode, deployment: Deployment, mount: Mount, own: Files, *, is_uploaded: bool
 ) -> Versions | None:
     """Return None if the last upload cannot be listed."""
-    if (last := own if imprint == mount.imprint else await _files_of(here, deployment, mount)) is None:
+    if (last := own if is_uploaded else await uploaded_files(here, deployment, mount)) is None:
         return None
     replaced = [each for each in mount.replaces if is_version(each)][-1:]
-    earlier = (each for each in _uploads(deployment.state) if each.source == mount.source)
+    earlier = (
+        each for each in _uploads(deployment.state) if each.source == mount.source and each.payload != mount.payload
+    )
     before = next((each for each in earlier if version_of(each) in replaced), None)
-    previous = None if before is None else await _files_of(here, deployment, before)
+    previous = None if before is None else await uploaded_files(here, deployment, before)
     return Versions(own, last, last if previous is None else previous)
 
 
-async def _files_of(here: CommandedNode, deployment: Deployment, mount: Mount) -> Files | None:
-    """Ask the members in turn for the files of a mount's upload. Not all of them have a large one."""
-    if mount.payload is None:
-        return {} if version_of(mount) == EMPTY else None
-    peers = deployment.sync.live_peers()[:ASKED_MAX]
-    arguments = {"deployment": deployment.id, "digest": mount.payload.digest}
-    for node in (here.node, *peers) if mount.payload.size_bytes <= LISTED_BYTES_MAX else ():
-        with suppress(CommandError):
-            reply = await here.tasks.call(node, ops.LIST_UPLOAD, arguments, ANSWER_WAIT_S)
-            return read_or_none(dict[str, str], reply.get("files"))
-    return None
-
-
 def _uploads(state: State) -> list[Mount]:
-    return [mount for spec in state.specs.values() for mount in writable_relative_mounts(spec).values()]
+    """Return the writable mounts of all specs, newest first."""
+    generations = sorted(state.specs, key=lambda each: each.order, reverse=True)
+    return [mount for each in generations for mount in writable_relative_mounts(state.specs[each]).values()]
 
 
 def _row(state: State, mount: Mount, node: NodeId, host: str, why: Obstacle, edits: list[LeftEdit]) -> LeftEdits:
@@ -152,5 +169,5 @@ def _row(state: State, mount: Mount, node: NodeId, host: str, why: Obstacle, edi
         "slot": slot,
         "target": next(mounts).target,
         "count": len(edits),
-        "edits": sorted(edits, key=lambda edit: not edit["is_conflict"])[:NAMED_MAX],
+        "edits": sorted(edits, key=lambda edit: (not edit["is_conflict"], edit["change"] == "mode"))[:NAMED_MAX],
     }
