@@ -88,8 +88,8 @@ def _by_homes(
     for slot, other in combinations(homes, 2):
         if homes[slot] != homes[other] and is_new(slot, other):
             conflict = f"{bound(slot)}, and {bound(other)}"
-            fix = "first bring them to one host: gary move {}/{} --to {}"
-            yield service_of(other), conflict, shell_command(fix, after.name, other, name_of(homes[slot]))
+            move = shell_command("gary move {}/{} --to {}", after.name, other, name_of(homes[slot]))
+            yield service_of(other), conflict, f"first bring them to one host: {move}"
     for slot, room in ((slot, room) for slot in homes for room in rooms if room.node == homes[slot]):
         for name in (service_of(other) for other in slots if is_new(slot, other)):
             if unmet_constraint(after.services[name].constraints, room):
