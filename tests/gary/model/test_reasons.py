@@ -29,6 +29,7 @@ def test_the_strings_that_released_versions_compare_never_change():
         "HEALTH_CHECK_FAILED": "its health check failed",
         "IN_PLACE": "in place ",
         "ORIGINAL_AT": "original at ",
+        "MODES": "modes ",
     }
 
 
