@@ -10,6 +10,7 @@ from gary.compose.errors import InvalidValue, Problems
 from gary.compose.readers import host_path, read_list, text
 from gary.compose.tree import Entry, Node
 from gary.spec import Service
+from gary.spec.host_data import is_in_memory, source_of
 
 
 def with_data_selection(service: Service, gary: Mapping[str, Entry], directory: Path, problems: Problems) -> Service:
@@ -32,3 +33,9 @@ def with_data_selection(service: Service, gary: Mapping[str, Entry], directory: 
         return tuple(sorted({target for each in lists for target in each}))
 
     return replace(service, include_data=read("include_data"), exclude_data=read("exclude_data"))
+
+
+def without_data_in_memory(service: Service) -> Service:
+    """Add the volumes in memory to ``exclude_data``. Their contents do not outlive their host anyway."""
+    in_memory = (mount.target for mount in service.mounts if is_in_memory(mount) and source_of(mount))
+    return replace(service, exclude_data=tuple(sorted({*service.exclude_data, *in_memory})))

@@ -11,8 +11,8 @@ from gary.compose.errors import InvalidValue, Problems
 from gary.compose.readers import one_of, parsed
 from gary.compose.tree import Entry, Node, Table, entries_under
 from gary.spec import Condition, Mode, Partition, Replicate, RuntimeName, Service, Spec, has_home, sharing, sources
-from gary.spec.caches import is_cache
-from gary.spec.host_data import is_anonymous
+from gary.spec.caches import as_cache, is_cache, leaves_anonymous_data
+from gary.spec.host_data import is_anonymous, memory_volumes
 from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
 from gary.spec.replication_defaults import with_defaults
 from gary.spec.ties import groups_of, required_ties, without_optional_ties
@@ -68,7 +68,9 @@ def with_replication(
             if first := next((other for other in others if replicates.get(other)), ""):
                 mode = partitions.get(first) or top_partition or Partition.HOLD
                 service = with_defaults(service, replicates[first], mode)
-        return replace(service, replicate=replicate, partition=partitions.get(name, partition))
+        service = replace(service, replicate=replicate, partition=partitions.get(name, partition))
+        is_unmarked_cache = name in caches and memory_volumes(service) and leaves_anonymous_data(service)
+        return as_cache(service) if is_unmarked_cache else service
 
     return _with_disposable_jobs(tuple(map(resolved, services)), partitions)
 

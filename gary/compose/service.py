@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.backups import read_method
-from gary.compose.data_selection import with_data_selection
+from gary.compose.data_selection import with_data_selection, without_data_in_memory
 from gary.compose.docker_socket import with_docker_socket
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
@@ -139,7 +139,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     service = _with_ports_for_network_mode(service, entries, service_context)
     service = with_docker_socket(service, gary, problems)
     service = with_data_selection(service, gary, service_context.directory, problems)
-    service = _with_own_data(service, gary, problems)
+    service = without_data_in_memory(_with_own_data(service, gary, problems))
     service = replace(service, backup=read_method(gary, service, problems))
     if service.schedule and "restart" not in entries and "restart_policy" not in deploy:
         service = replace(service, restart=RestartPolicy(RestartCondition.NONE))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from gary.spec.fingerprints import fingerprint
-from gary.spec.host_data import sources
+from gary.spec.host_data import memory_volumes, sources
 from gary.spec.model import Condition, Service, Spec
 
 _INFIX = "-pre-start-"
@@ -47,5 +47,5 @@ def exclusive_hook(service: Service) -> str:
     """Return the service's last hook if its hooks share its data, and so must not run beside it. Otherwise ""."""
     for dependency in service.depends_on:
         if dependency.condition is Condition.COMPLETED and owner_of(dependency.service) == service.name:
-            return dependency.service if sources(service) else ""
+            return dependency.service if sources(service) or memory_volumes(service) else ""
     return ""

@@ -132,6 +132,17 @@ def is_network_volume(mount: Mount) -> bool:
     return not mount.driver and dict(mount.options).get("type") in ("nfs", "nfs4", "cifs", "smb3")
 
 
+def is_in_memory(mount: Mount) -> bool:
+    """Whether the mount is a ``tmpfs``, or a volume that is one."""
+    is_local = mount.driver in ("", "local")
+    return mount.type is MountType.TMPFS or (is_local and dict(mount.options).get("type") in ("tmpfs", "ramfs"))
+
+
+def memory_volumes(service: Service) -> list[Mount]:
+    """Return the service's writable mounts of named volumes in memory, which all containers of a host share."""
+    return [mount for mount in service.mounts if is_in_memory(mount) and source_of(mount) and not mount.read_only]
+
+
 def source_of(mount: Mount) -> str:
     """Return the mount's host path or volume name.
 

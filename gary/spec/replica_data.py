@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 
+from gary.spec.caches import is_cache
 from gary.spec.files import shown_path
-from gary.spec.host_data import has_home, is_network_volume, source_of, written_data
-from gary.spec.model import Fault, Spec
+from gary.spec.host_data import has_home, is_network_volume, memory_volumes, source_of, written_data
+from gary.spec.model import Fault, Mode, Spec
 from gary.spec.ties import sharing
 
 
@@ -19,8 +20,9 @@ def divided_data_faults(spec: Spec, old: Spec | None = None, with_data: Containe
     ``with_data``: the slots that already have their own data, and may return to it.
     """
     counts, before = _copies(spec), _copies(old) if old else {}
-    for service in filter(has_home, spec.services):
-        mounts = [mount for mount in written_data(service) if not is_network_volume(mount)]
+    for service in (each for each in spec.services if each.mode is Mode.REPLICATED and not is_cache(each)):
+        lasting = written_data(service) if has_home(service) else []
+        mounts = [mount for mount in (*lasting, *memory_volumes(service)) if not is_network_volume(mount)]
         added = range(max(1, before.get(service.name, 1)) + 1, counts[service.name] + 1)
         if mounts and service.replicas_per_node_max != 1 and any(f"{service.name}/{n}" not in with_data for n in added):
             data = ", ".join(sorted({shown_path(each.beside) if each.beside else source_of(each) for each in mounts}))

@@ -12,7 +12,10 @@ _HOST_LOSS: Final = {
     "fails_over": "restarts on another host, from a copy of what it has written to disk",
     "needs_promote": "waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
     "waits": "waits for that host; the warnings say why, and what to change",
-    "cache": "restarts on another host without its data, which 'partition: heal' marks as a cache",
+    "cache": (
+        "restarts on another host without its data, which 'partition: heal' marks as a cache; "
+        "its volumes there are empty, or as it left them earlier"
+    ),
     "no_other_host": "the data is lost, because no other available host can keep a copy; undrain or add a node",
     "not_replicated": "the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
 }

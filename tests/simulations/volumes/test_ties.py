@@ -5,11 +5,14 @@ import random
 
 import pytest
 
+from gary.compose import ComposeErrors
 from gary.core.deployments.jobs.one_off_plans import place_of
+from gary.core.deployments.updates.choose_settings import reason_to_stop_first
 from gary.model.errors import CommandError
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.spec import to_json
+from gary.spec.hooks import exclusive_hook
 from simulations.content.image_builder import DeclaredImage
 from tests.gary.spec.test_ties import AWAITED, HEAL, HOST, logs, mounts, ports, shop
 from tests.simulations.replication.test_data_coverage import Shop, outcomes
@@ -280,3 +283,88 @@ def test_tied_services_are_together_after_any_faults(seed):
     assert it.settles_on_one_host()
     assert len(cluster.running()) == 4
     assert it.host_of("web").name in dict(it.runs.values())
+
+
+IN_MEMORY = {
+    "web": mounts("memory:/site", depends_on={"fill": AWAITED}),
+    "fill": mounts("memory:/site", image="job", restart="no"),
+    "proxy": mounts("memory:/site:ro"),
+}
+
+
+def test_the_users_of_a_volume_in_memory_fail_over_together_and_its_job_runs_again():
+    it = Tied()
+    answer = it.up(shop(**IN_MEMORY))
+    assert (answer["warnings"], answer["host_loss"]) == ([], [])
+    assert it.settles_on_one_host()
+    first, second = it.host_of("web"), it.leave("loss", "web")
+    assert it.cluster.running().keys() == {"web/1", "proxy/1"}
+    assert sorted(name for name, _ in it.runs.values()) == sorted([first.name, second.name])
+
+
+def test_a_volume_in_memory_of_0_17_stops_being_data_at_the_next_deploy_without_a_restart():
+    it, spec = Tied(release="0.17.0"), shop(**IN_MEMORY)
+    plain = to_json(spec)
+    for service in plain["services"].values():
+        if service.pop("exclude_data") and not service["mounts"][0].get("read_only"):
+            service["partition"] = "hold"
+    list(asked(it.cluster, it.cluster.hosts[0], "deploy", {"spec": plain}))
+    assert it.settles_on_one_host()
+    before = it.cluster.started()
+    for host in it.cluster.hosts:
+        change(it.cluster, host, "")
+        it.cluster.run(5.0)
+    assert it.prediction("web")["outcome"] == "stays_down"
+    it.up(spec)
+    assert it.cluster.started() == before
+    it.leave("loss", "web")
+    assert it.cluster.running().keys() == {"web/1", "proxy/1"}
+
+
+def test_two_containers_neither_overlap_on_a_volume_in_memory_nor_divide_it():
+    spec = shop(web=mounts("memory:/site", pre_start=[{"command": "fill"}]))
+    assert "must not write to memory" in reason_to_stop_first(None, spec, spec.service("web"))
+    assert exclusive_hook(spec.service("web"))
+    replicas = mounts("memory:/site", deploy={"replicas": 2})
+    with pytest.raises(ComposeErrors, match="replicas on different hosts cannot share"):
+        shop(web=replicas)
+    assert shop(web=replicas | HEAL)
+
+
+def test_a_volume_in_memory_does_not_make_anonymous_volumes_a_cache():
+    assert outcomes(Tied().up(shop(db=mounts("memory:/run/db", "/rows")))) == {"db": "waits"}
+
+
+@pytest.mark.parametrize("kind", ["job", soak("hook")])
+def test_a_cache_that_returns_to_a_host_is_filled_again_and_not_said_to_be_empty(kind):
+    it = Tied(2)
+    it.up(shop(**PAGES[kind]))
+    assert it.settles_on_one_host()
+    first, second = it.host_of("web"), it.leave("loss", "web")
+    it.cluster.start(first)
+    it.run(20.0)
+    assert "empty, or as it left them earlier" in it.prediction("web")["reason"]
+    left_s = it.cluster.clock.now
+    assert it.leave("loss", "web") is first is not second
+    assert any(name == first.name and started_s > left_s for name, started_s in it.runs.values())
+
+
+def test_a_deploy_does_not_say_that_a_cache_restarts_elsewhere_if_it_is_tied_to_lasting_data():
+    job = mounts("site:/site", "data:/data", image="job", restart="no")
+    answer = Tied().up(
+        shop(web=mounts("site:/site", **HEAL), job=job, db=mounts("data:/data", **ports("127.0.0.1:1:1")))
+    )
+    assert outcomes(answer)["web"] == "waits"
+    assert any(note.startswith("a drain or rebalance will not move db, job, web") for note in answer["notes"])
+
+
+def test_the_status_says_how_to_start_a_replica_with_data_that_is_not_restarted():
+    it = Tied()
+    it.up(shop(db=mounts("data:/data", restart="no")))
+    host = it.host_of("db")
+    for id in host.engine.living(it.cluster.clock.now):
+        host.engine.crash(id, it.cluster.clock.now)
+    it.cluster.run(10.0)
+    assert it.ask("status")["missing"][0]["detail"].endswith("with its data, run: gary restart shop/db")
+    assert run_gary(it.cluster, host, "restart", "shop/db")[0] == 0
+    assert it.cluster.running() == {"db/1": [host.name]}

@@ -337,7 +337,8 @@ class _Application:
             if target := targets.get(slot := row["slot"]):
                 self._occupy(target, slot)
                 fault = fault_on(target, self._services[service_of(slot)]).reason
-                notes = "it starts with empty volumes" if row["has_data"] else "", fault, self._lost_ports(slot)
+                data = "its volumes there are empty, or as it left them earlier" if row["has_data"] else ""
+                notes = data, fault, self._lost_ports(slot)
                 yield Prediction(self._name, slot, Outcome.MOVES, _joined(*notes), target)
             else:
                 reasons = sorted(set(result.declined[slot].values()))

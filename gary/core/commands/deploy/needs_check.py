@@ -108,7 +108,7 @@ class _Check:
         slots = self._slots(service)
         users, needs = listed(sorted(set(map(service_of, slots)))), needs_of(self.coming, slots)
         if ports := loopback_ports(service):
-            yield f"{users} will move only if the host is lost, because a program there may use {listed(ports)}"
+            yield f"a drain or rebalance will not move {users}, because a program on the host may use {listed(ports)}"
         if uses_its_host(service):
             yield (
                 f"{service.name} stays with its host, because it may use a program there through "

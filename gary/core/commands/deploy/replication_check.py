@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from gary.core.commands.deploy.warnings import bound_services
 from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replica_with_same_paths, replicated_slots
@@ -19,7 +20,7 @@ from gary.core.replication.home.choices import VOTERS_MIN
 from gary.core.replication.prediction import Obstacle, planned_obstacle
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, service_of
-from gary.spec import Partition, Service, Spec, has_home
+from gary.spec import Partition, Service, Spec, has_home, sharing
 from gary.spec.caches import is_cache
 from gary.spec.host_data import group_name, is_within
 from gary.spec.replication_faults import replicated_groups, unfenced
@@ -100,13 +101,15 @@ def _failover_services(services: Iterable[Service]) -> set[str]:
 def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collection[str]) -> list[HostLossRow]:
     """Return the ``HostLoss`` of each stateful service, for the deploy's response. ``waiting``: see ``Coverage``."""
     groups = {service.name: group for group in replicated_groups(spec) for service in group}
-    voting = [room.node for room in rooms]
+    voting, tied = [room.node for room in rooms], sharing(spec)
+    bound = {*bound_services(spec, rooms), *(other for name in waiting for other in tied.get(name, ()))}
 
     def row(service: Service) -> HostLossRow:
         if service.name in waiting or uncopied_data(groups.get(service.name, ())):
             return {"service": service.name, "outcome": HostLoss.WAITS.value}
         if is_cache(service):
-            return {"service": service.name, "outcome": HostLoss.CACHE.value}
+            outcome = HostLoss.WAITS if service.name in bound else HostLoss.CACHE
+            return {"service": service.name, "outcome": outcome.value}
         if service.replicate is None:
             return {"service": service.name, "outcome": HostLoss.NOT_REPLICATED.value}
         group = groups[service.name]

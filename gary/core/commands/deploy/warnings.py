@@ -102,7 +102,7 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
 
 def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained: Set[str] = frozenset()) -> list[str]:
     """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
-    bound = _bound_services(spec, rooms)
+    bound = bound_services(spec, rooms)
     jobs, sharing = {each.name for each in spec.services if is_job(spec, each)}, specs.sharing(spec)
     # The warning about a service covers the jobs that prepare its data.
     skipped = {*explained, *(name for name in jobs if (bound.keys() - jobs) & set(sharing.get(name, ())))}
@@ -134,7 +134,7 @@ def changing_addresses(spec: Spec, rooms: Sequence[AvailableResources], waiting:
 
     ``waiting``: further services that wait for their host.
     """
-    bound = {*_bound_services(spec, rooms), *waiting}
+    bound = {*bound_services(spec, rooms), *waiting}
 
     def outlives_host(service: Service) -> bool:
         if sum(is_suitable(service, room, is_running_there=False) for room in rooms) < 2:
@@ -145,7 +145,7 @@ def changing_addresses(spec: Spec, rooms: Sequence[AvailableResources], waiting:
     return [service.name for service in spec.services if could_use_address(service) and outlives_host(service)]
 
 
-def _bound_services(spec: Spec, rooms: Sequence[AvailableResources]) -> dict[str, str]:
+def bound_services(spec: Spec, rooms: Sequence[AvailableResources]) -> dict[str, str]:
     """Return the services whose replicas cannot leave their hosts, each with the reason."""
     new = {directory.path for directory in spec.new_directories}
     bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}

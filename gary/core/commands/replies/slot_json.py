@@ -22,6 +22,7 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.reports import ReportedContainer, ReportReply
@@ -188,7 +189,7 @@ def missing(
                 and service_of(slot) not in job_json.names(state)  # Another host would not help a failed migration.
                 and assignment.holder.reason_code is not ReasonCode.DATA_MISSING
             ):
-                detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
+                detail += _advice_with_data(state, assignment.holder)
         elif assignment.held and slot in replicated:
             detail = f"waiting for {where}, which has the replica's data"
             if (group := group_with(state, slot)) and group.mode is not Partition.HOLD:
@@ -208,6 +209,13 @@ def missing(
             detail = "looking for a node to run the replica"
         found.append({"slot": slot, "asked": sum(declined.values()), "declined": declined, "detail": detail})
     return found
+
+
+def _advice_with_data(state: State, failing: Promise) -> str:
+    slot = failing.slot
+    if state.exits.status_of(failing) is None:
+        return f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
+    return shell_command("; to start it again with its data, run: gary restart {}/{}", state.name, service_of(slot))
 
 
 def refusals(slot: Slot, reports: Mapping[NodeId, ReportReply]) -> dict[str, int]:

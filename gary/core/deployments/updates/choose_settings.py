@@ -10,6 +10,7 @@ from gary.core.deployments.documents.state import State
 from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 from gary.spec.hooks import exclusive_hook
+from gary.spec.host_data import memory_volumes, source_of
 
 
 def plan(state: State, service: Service) -> Update:
@@ -70,7 +71,7 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
             return f"two containers cannot both publish host port {port.host}; use 'mode: ingress' to share it"
     if service.mac_address and service.mac_address == before.mac_address:
         return "two containers cannot have the same mac_address"
-    if written := sorted({*specs.sources(before)} & {*specs.sources(service)}):
+    if written := sorted(_written(before) & _written(service)):
         return f"two containers must not write to {written[0]} at the same time"
     for mount in service.mounts:
         if mount.type is MountType.VOLUME and not (mount.source or mount.external_name or mount.read_only):
@@ -83,6 +84,10 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
     if service.network_of or any(candidate.network_of == service.name for candidate in new.services):
         return "the service shares a container's network with another service"
     return "a job must not run twice at the same time" if is_job(new, service) else ""
+
+
+def _written(service: Service) -> set[str]:
+    return {*specs.sources(service), *map(source_of, memory_volumes(service))}
 
 
 def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
