@@ -3,7 +3,9 @@
 # The virtual environment .venv is created from requirements.lock (versions and hashes), and again whenever that or
 # pyproject.toml changes. PYTHON=/path/to/python chooses another interpreter, ARGS="…" adds arguments to pytest.
 
-PYTHONS := python3.11 python3.12 python3.13 python3.14 python3
+PYTHONS := python$(file < .python-version) python3.13 python3.12 python3.11 python3
+# A package depends on the distribution's Python. The default one of Ubuntu 22.04 is too old.
+package: PYTHONS := /usr/bin/python3 /usr/bin/python3.11
 IS_FIT := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 15))
 PYTHON ?= $(shell for python in $(PYTHONS); do \
 	$$python -c '$(IS_FIT)' 2>/dev/null && { echo $$python; break; }; done)
@@ -139,9 +141,9 @@ define CHECK_PYTHON
 	@if [ -z "$(PYTHON)" ] || ! $(PYTHON) -c '$(IS_FIT)'; then \
 		echo "Gary needs Python 3.11 to 3.14; $(if $(PYTHON),$(PYTHON) is not in that range,none of $(PYTHONS) is in that range)." >&2; \
 		echo "Debian 12 and 13: apt install python3 python3-venv. On other systems, uv can install a supported version. To install Gary:" >&2; \
-		echo "    uv tool install --python 3.12 ." >&2; \
+		echo "    uv tool install --python 3.14 ." >&2; \
 		echo "To continue with make:" >&2; \
-		echo '    uv python install 3.12 && make $(MAKECMDGOALS) PYTHON="$$(uv python find --system 3.12)"' >&2; \
+		echo '    uv python install 3.14 && make $(MAKECMDGOALS) PYTHON="$$(uv python find --system 3.14)"' >&2; \
 		exit 1; fi
 	@if ! $(PYTHON) -c 'import ensurepip, venv' 2>/dev/null; then \
 		echo "$(PYTHON) cannot create virtual environments: its venv and ensurepip modules are in a separate package." >&2; \
@@ -179,7 +181,7 @@ $(PROXY_TOOLS):
 lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
 	$(CHECK_PYTHON)
 	$(PYTHON) -m venv --clear build/lock
-	build/lock/bin/pip install --quiet uv==0.13.15
+	build/lock/bin/pip install --quiet uv==0.14.1
 	$(LOCK) --all-extras --output-file requirements.lock $(ARGS)
 	cp requirements.lock gary/packaging/requirements-agent.lock
 	$(LOCK) --output-file gary/packaging/requirements-agent.lock

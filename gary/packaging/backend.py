@@ -11,7 +11,7 @@ if sys.version_info[:2] < (3, 11):  # noqa: UP036
     sys.exit(
         f"Gary needs Python 3.11 or later, and this is {sys.version_info[0]}.{sys.version_info[1]}.\n"
         "uv can install a supported version. Run this in a checkout, or replace the dot with git+URL:\n"
-        "    uv tool install --python 3.12 ."
+        "    uv tool install --python 3.14 ."
     )
 
 

@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 
 REPOSITORY = Path(__file__).parents[2]
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
-FIX = "uv tool install --python 3.12 ."
+FIX = "uv tool install --python 3.14 ."
 
 
 def _run(*command: str) -> subprocess.CompletedProcess[str]:

@@ -20,8 +20,6 @@ from tests.engines.requirement import require_programs
 
 pytestmark = [pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
-IN_CI = "3.11"
-"""Debian 12's Python, with which CI runs the quick tests."""
 GLIBC_MINOR_MAX = 36
 """The glibc of Debian 12 is 2.36."""
 
@@ -31,11 +29,12 @@ def micromamba() -> None:
     require_programs("micromamba")
 
 
-def test_the_quick_tests_pass_with_the_newest_python() -> None:
-    run_quick_tests(with_test_tools(SUPPORTED[-1]))
+def test_the_quick_tests_pass_with_the_oldest_python() -> None:
+    """CI runs them with the newest."""
+    run_quick_tests(with_test_tools(SUPPORTED[0]))
 
 
-@pytest.mark.parametrize("version", [version for version in SUPPORTED[:-1] if version != IN_CI])
+@pytest.mark.parametrize("version", SUPPORTED[1:-1])
 def test_the_quick_tests_of_libraries_and_system_calls_pass_with(version: str) -> None:
     """All quick tests run with an older and a newer Python. What else differs between builds is in these."""
     paths = (path for paths in LIBRARY_TESTS.values() for path in paths)

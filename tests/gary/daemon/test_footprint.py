@@ -80,5 +80,5 @@ def test_a_process_loads_no_more_code_than_recorded(process: Process) -> None:
     own = sum(name.partition(".")[0] in ("crdt", "gary", "gossip") for name in modules)
     assert not modules.intersection(process.avoids)
     assert own <= process.modules * GROWTH_OF_MODULES_MAX + 1
-    if sys.version_info[:2] == (3, 11) and mmap.PAGESIZE == 4096:  # The sizes were recorded with these.
+    if sys.version_info[:2] == (3, 14) and mmap.PAGESIZE == 4096:  # The sizes were recorded with these.
         assert load(process)[0] <= process.megabytes + GROWTH_MB_MAX
