@@ -275,8 +275,8 @@ def test_a_host_port_in_use_is_reported_and_not_taken_over(pair: Pair) -> None:
     ports = Ingress(8080, "tcp", 80, (near.address,)), Ingress(8081, "tcp", 80, (near.address,))
     with here.place.listen(8080) as theirs, near.listen() as ours:
         assert here.agent.apply(pair.published(*ports)) == "TCP port 8080 is already in use on this host"
-        for port, listening in ((8080, theirs), (8081, ours)):
-            pair.hosts[1].place.connect(address(1), port).close()
+        for number, listening in ((8080, theirs), (8081, ours)):
+            pair.hosts[1].place.connect(address(1), number).close()
             listening.accept()[0].close()
     assert here.agent.apply(pair.published(*ports)) == ""
     with pytest.raises(OSError, match="Address already in use"):
