@@ -27,7 +27,7 @@ COMMITS = {
 }
 PREVIOUS = list(COMMITS)[-1]
 INSTALL_TIMEOUT_S = 600.0
-PYTHONS = (sys.executable, "python3.12", "python3.11", "/usr/bin/python3.12", "/usr/bin/python3.11")
+PYTHONS = ("/usr/bin/python3", sys.executable, "python3.12", "python3.11")
 """Candidate interpreters for past releases: 0.1 and 0.2 run only on Python 3.11 and 3.12."""
 _IS_SUPPORTED = "import ensurepip, sys, venv; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))"
 

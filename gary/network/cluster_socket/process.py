@@ -7,6 +7,7 @@ While no agent is connected, the server exits if its directory is removed.
 
 from __future__ import annotations
 
+import array  # noqa: F401 - ``send_fds`` imports it, when this process may no longer read a Python under /root.
 import json
 import mmap
 import os

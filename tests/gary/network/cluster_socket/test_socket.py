@@ -242,7 +242,8 @@ def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(
     subprocess.run(command, cwd=Path(__file__).parents[4], check=True)
     shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
     program = """
-import asyncio, pathlib, sys
+import asyncio, os, pathlib, sys
+sys.path[:] = map(os.path.realpath, sys.path)  # 0.17 imports as nobody, who cannot follow pyenv's links under /root.
 from gary.cluster_socket import base, supervisor
 async def main():
     servers = supervisor.ClusterSocketServers(pathlib.Path(sys.argv[1]))
