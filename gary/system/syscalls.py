@@ -23,8 +23,9 @@ _MFD_CLOEXEC: Final = 1
 _CLONE_FILES: Final = 0x400
 _RENAME_EXCHANGE: Final = 2
 _STATX_BTIME: Final = 0x800
+_SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
-"""The system call number, which is the same on amd64 and arm64. glibc has a wrapper only since 2.36."""
+"""These system call numbers are the same on amd64 and arm64. glibc has wrappers only since 2.36."""
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSIGMASK: Final = 0x08
 _POSIX_SPAWN_SETSID: Final = 0x80
@@ -43,6 +44,11 @@ def pidfd_open(pid: int) -> int:
     gone.
     """
     return _check_errno(_LIBC.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0))))
+
+
+def pidfd_send_signal(descriptor: int, number: int) -> None:
+    """Signal the process that ``descriptor`` refers to, which may also be its directory in ``/proc``."""
+    _check_errno(_LIBC.syscall(*map(ctypes.c_long, (_SYS_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0))))
 
 
 def setns(descriptor: int, kind: int) -> None:

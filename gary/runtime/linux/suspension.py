@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gary.runtime.linux.kernel_files import read_kernel_file
+from gary.system.syscalls import pidfd_send_signal
 
 _PENDING_STOP = 1 << (signal.SIGSTOP - 1)
 
@@ -48,6 +49,6 @@ def _send(process: Path, number: signal.Signals) -> None:
     """Use the process's directory, because its pid may be from another namespace."""
     descriptor = os.open(process, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        signal.pidfd_send_signal(descriptor, number)
+        pidfd_send_signal(descriptor, number)
     finally:
         os.close(descriptor)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.system.syscalls import memfd_create, pidfd_open, setns, spawn_session
+from gary.system.syscalls import memfd_create, pidfd_open, pidfd_send_signal, setns, spawn_session
 
 REPOSITORY = Path(__file__).parents[3]
 VARY_BY_BUILD = ("errno", "fcntl", "os", "resource", "select", "signal", "socket", "ssl", "time")
@@ -55,7 +55,7 @@ def test_a_pidfd_becomes_readable_when_the_process_exits() -> None:
     pid = spawn_session(["/bin/sleep", "60"], {}, {}, ())
     with os.fdopen(pidfd_open(pid), "rb") as process:
         readable_before = select.select([process], [], [], 0)[0]
-        os.kill(pid, signal.SIGKILL)
+        pidfd_send_signal(process.fileno(), signal.SIGKILL)
         assert (readable_before, select.select([process], [], [], 30)[0]) == ([], [process])
     os.waitpid(pid, 0)
     with pytest.raises(ProcessLookupError):
