@@ -134,7 +134,7 @@ def _trials(options: argparse.Namespace) -> list[Trial]:
     source = find(options.scenario) if options.scenario else PLAIN
     axes = [[(key, value) for value in values.split(",")] for key, values in options.vary]
     trials = []
-    for *settings, seed in itertools.product(*axes, options.seeds):
+    for settings, seed in itertools.product(itertools.product(*axes), options.seeds):
         changes = changes_in(options, seed)
         changes = replace(changes, sets=(*changes.sets, *settings))
         scenario = changes.apply(source)

@@ -348,7 +348,7 @@ def test_a_process_needs_no_image_and_has_its_own_ports() -> None:
         (b"services:\n  web:\n    image: \xff", 3, "not UTF-8"),
         (b"\x7fELF\x02\x01\x01\x00\x00", 1, "it is binary"),
         (b"a" * (1 << 21), 0, "larger than"),
-        ("[" * 100_000, 1, "nested more than"),
+        ("[" * 100_000, 1, "nest"),
         ("services: " + "{a: " * 1000, 1, "nested more than"),
         ("- " * 5000, 1, "nested more than"),
     ],

@@ -83,8 +83,9 @@ class OneOffs:
         if node == here.node:
             handler = self.run if command.operation is ops.RUN else pin
             return await handler(here, replace(command, arguments=arguments), deployment)
+        operation: ops.Operation[Empty | ResolveReply] = command.operation
         try:
-            return await here.tasks.stream(node, command.operation, arguments, FIRST_ITEM_TIMEOUT_S, responder.item)
+            return await here.tasks.stream(node, operation, arguments, FIRST_ITEM_TIMEOUT_S, responder.item)
         except CommandError as error:
             if node in here.cluster.alive and error.code is not ErrorCode.TIMEOUT:
                 raise
