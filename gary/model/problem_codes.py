@@ -51,6 +51,7 @@ class ProblemCode(StrEnum):
     BACKUP_FAILED = "backup_failed"
     BACKUP_OVERDUE = "backup_overdue"
     BACKUPS_ELSEWHERE = "backups_elsewhere"
+    DRILL_FAILED = "drill_failed"
     CERTIFICATE_MISSING = "certificate_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     CERTIFICATE_EXPIRED = "certificate_expired"
@@ -114,6 +115,8 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.BACKUP_FAILED: ProblemKind(degrades=False, check="backups"),
     ProblemCode.BACKUP_OVERDUE: ProblemKind(degrades=False, check="backups"),
     ProblemCode.BACKUPS_ELSEWHERE: ProblemKind(degrades=False, check="backups", is_logged=True),
+    # The data may be fine: a drill also fails if a service needs an outside server.
+    ProblemCode.DRILL_FAILED: ProblemKind(degrades=False, is_warning=True),
     # The loss would still be within what the file allows.
     ProblemCode.COPIES_BEHIND: ProblemKind(degrades=False, is_warning=True, check="replication"),
     # A small cluster, or one with a host under maintenance, has these for good reasons.

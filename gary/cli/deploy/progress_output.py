@@ -9,8 +9,9 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from gary.cli.networks.addresses_output import holder_lines
-from gary.cli.output.styles import indented, state_counts, styled_state
+from gary.cli.output.styles import indented, state_counts
 from gary.cli.status.replica_table import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
+from gary.cli.status.verdict_output import styled_verdict
 from gary.core.commands.node_names import listed
 from gary.text.shell_commands import shell_command
 
@@ -27,9 +28,7 @@ def progress_page(answer: StatusReply, height: int) -> RenderableType:
     """
     wanted = sum(row["wanted"] for row in answer["services"])
     healthy = sum(row["healthy"] for row in answer["services"])
-    head = Text.assemble(
-        (answer["name"], "bold"), "  ", styled_state(answer["state"]), f"  {healthy} of {wanted} healthy"
-    )
+    head = Text.assemble((answer["name"], "bold"), "  ", styled_verdict(answer), f"  {healthy} of {wanted} healthy")
     updated = sum(row["updated"] for row in answer["services"])
     if any(row["node"] and not row["current"] for row in displayed_slots(answer)):
         head.append(f", {updated} updated")

@@ -31,6 +31,9 @@ def ps(
       converging  replicas are starting, updating or stopping
       degraded    a replica is failing or has no node, a host that it needs has a fault,
                   a scheduled run is overdue, or data cannot be replicated
+      stopped     'gary stop' has stopped all services
+
+    (!) marks an application with another problem, such as a failed backup. The lines below the table name it.
     """
     if app is not None:
         status.run(context, app, as_json=as_json, verbose=verbose)

@@ -10,9 +10,9 @@ from rich.text import Text
 
 from gary.cli.application_names import is_application
 from gary.cli.backups.backup_output import age
-from gary.cli.output.styles import styled_state
 from gary.cli.output.tables import TextTable
 from gary.cli.status.replica_table import healthy_ratio
+from gary.cli.status.verdict_output import styled_verdict, verdict_word
 from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ def ps_table(answer: PsReply) -> RenderableType:
     """Return the table of ``--verbose``."""
     table = TextTable(*_ALWAYS, "SERVICES", "MEMBERS", prose=("SERVICES", "MEMBERS"), spare=("MEMBERS", "SERVICES"))
     for row in filter(is_application, answer["deployments"]):
-        note = f" ({row['stopped']} stopped)" if row["stopped"] and not _is_stopped(row) else ""
+        note = f" ({row['stopped']} stopped)" if row["stopped"] and verdict_word(row) != "stopped" else ""
         table.add(*_first_cells(row).values(), f"{row['services']}{note}", ", ".join(row["members"]))
     return table
 
@@ -71,12 +71,8 @@ def _drill(row: SummaryReply) -> str:
     return f"{'passed' if last['passed'] else 'FAILED'} {age(last['age_s'])}" if last else ""
 
 
-def _is_stopped(row: SummaryReply) -> bool:
-    return bool(row["stopped"]) and row["stopped"] == row["services"] and row["state"] == "whole"
-
-
 def _first_cells(row: SummaryReply) -> dict[str, str | Text]:
-    state = styled_state("stopped" if _is_stopped(row) else row["state"])
+    state = styled_verdict(row)
     return dict(
         zip(_ALWAYS, (row["name"], state, healthy_ratio(row["healthy"], row["wanted"], row["exited"])), strict=True)
     )

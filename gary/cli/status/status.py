@@ -47,7 +47,8 @@ def status(
     """Show an application's addresses, nodes, protection and problems.
 
     The application is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing, has no
-    node or cannot replicate its data, and 'converging' otherwise.
+    node or cannot replicate its data, 'stopped' if all its services are, and 'converging' otherwise. It 'needs
+    attention' if it has another problem, such as a failed backup.
 
     --verbose adds each replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the
     latest generation (version) of the deployment. Its STATE is one of:

@@ -24,6 +24,7 @@ from gary.cli.replication.replication_output import replication_section
 from gary.cli.status.problems_output import causes_with_fixes, other_titles
 from gary.cli.status.replica_table import problem_lines, service_health, slots_table
 from gary.cli.status.schedules_output import schedule_parts
+from gary.cli.status.verdict_output import styled_verdict
 from gary.cli.volumes.move_output import slots_of, step_line
 from gary.text.shell_commands import shell_command
 
@@ -39,7 +40,7 @@ def status_page(answer: StatusReply, losses: Sequence[str] = ()) -> RenderableTy
     head = Text.assemble(
         (answer["name"], "bold"),
         "  ",
-        styled_state(answer["state"]),
+        styled_verdict(answer),
         f"  generation {answer['generation']}",
         f"  copies of its state: {resilience['have']} (minimum {resilience['wanted']})",
     )

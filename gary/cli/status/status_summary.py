@@ -10,13 +10,14 @@ from rich.text import Text
 
 from gary.cli.backups.backup_output import last_backup_line, needs_backup_details, status_lines
 from gary.cli.drills.drill_output import drill_lines
-from gary.cli.output.styles import BAD, PENDING, Paragraph, indented, state_counts, styled_state
+from gary.cli.output.styles import BAD, PENDING, Paragraph, indented, state_counts
 from gary.cli.output.tables import TextTable
 from gary.cli.replication.replication_output import needs_replication_details, replication_section
 from gary.cli.status.problems_output import causes_with_fixes, other_titles
 from gary.cli.status.replica_table import displayed_slots, service_health
 from gary.cli.status.schedules_output import schedule_parts
 from gary.cli.status.status_output import activity_sections, section, trouble_sections
+from gary.cli.status.verdict_output import has_caveat, styled_verdict
 from gary.core.commands.node_names import counted, listed
 from gary.model.identity import service_of
 from gary.text.shell_commands import shell_command
@@ -51,13 +52,11 @@ def summary_page(answer: StatusReply, addresses: Sequence[str], losses: Sequence
 
 def _heading(answer: StatusReply) -> Text:
     name, services = (answer["name"], "bold"), answer["services"]
-    if answer["state"] == "whole" and services and all(row["stopped"] for row in services):
-        return Text.assemble(name, " is ", styled_state("stopped"))
     wanted = sum(row["wanted"] for row in services)
     healthy = sum(row["healthy"] for row in services)
     has_ended = any(slot.get("job") for slot in answer["slots"]) or any(row["exited"] for row in services)
     counts = f": {healthy} of {counted(wanted, 'replica')} healthy{' or done' * has_ended}" if wanted else ""
-    return Text.assemble(name, " is ", styled_state(answer["state"]), counts)
+    return Text.assemble(name, " is ", styled_verdict(answer, ""), counts, ", but needs attention" * has_caveat(answer))
 
 
 def _services_table(answer: StatusReply) -> TextTable:

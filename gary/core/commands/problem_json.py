@@ -1,23 +1,22 @@
-"""The problems of deployments and hosts as this node sees them, for commands and metrics."""
+"""The verdict on a deployment and the problems of hosts, as this node sees them, for commands and metrics."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replies.convergence import is_converged
-from gary.core.commands.replies.status_json import with_last_known_names
+from gary.core.commands.replies.status_json import claim_commands
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.rebalancing import advertised_relocations
+from gary.core.deployments.status.current_problems import current_problems, with_last_known_names
 from gary.core.deployments.status.group_health import awaits_restart
-from gary.core.deployments.status.problems import Naming, Problem, host_problems, of_version, problems
-from gossip import Status
+from gary.core.deployments.status.problems import Naming, Problem, host_problems, of_version
+from gary.spec.stops import is_stopped
 
 if TYPE_CHECKING:
     from gary.protocol.replies.problems import ProblemRow
@@ -28,7 +27,7 @@ Labels = tuple[tuple[str, str], ...]
 
 
 def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> Verdict:
-    """Return the deployment's overall state and its first problems. ``surveys`` adds what only other members know.
+    """Return the deployment's verdict and its first problems. ``surveys`` adds what only other members know.
 
     Released clients take every entry of ``problems`` for a cause of ``degraded``, so the rest is in ``other_problems``.
     """
@@ -38,8 +37,11 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     may_be_outdated = not deployment.sync.is_synced and not state.is_shared_resource
     awaits_replication = bool(surveys) and awaits_restart(state, here.cluster.alive)
     converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
+    overall = "degraded" if degrading else "whole" if converged else "converging"
     reply: Verdict = {
-        "state": "degraded" if degrading else "whole" if converged else "converging",
+        "state": overall,
+        "verdict": "stopped" if overall == "whole" and _is_stopped(state) else overall,
+        "needs_attention": bool(found),
         "converged": converged,
         "problems": [_row(problem, names) for problem in degrading[:PROBLEMS_MAX]],
         "other_problems": [_row(problem, names) for problem in others[:PROBLEMS_MAX]],
@@ -47,6 +49,11 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     if state.drill:
         reply["is_drill"] = True
     return reply
+
+
+def _is_stopped(state: State) -> bool:
+    names = state.services.keys() - claim_commands(state)
+    return bool(names) and all(is_stopped(state.services[name]) for name in names)
 
 
 def _row(problem: Problem, names: Naming) -> ProblemRow:
@@ -65,15 +72,8 @@ def _names(here: CommandedNode, deployment: Deployment) -> Naming:
 
 
 def _problems(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> list[Problem]:
-    state, names = deployment.state, _names(here, deployment)
-    members = filter(None, map(here.swim.member, state.holders))
-    suspects = {member.node for member in members if member.status is Status.SUSPECT}
     groups = [*map(GroupJson(here, deployment).health, surveys)] if surveys else here.replicator.health(deployment.id)
-    view = deployment.view()
-    plan = partial(advertised_relocations, here, state, view)
-    return problems(
-        state, view, here.cluster.paths, names, here.clock.wall_s(), suspects, groups, plan, here.cluster.room
-    )
+    return current_problems(here, deployment.state, deployment.view(), groups)
 
 
 def host_problem_rows(here: CommandedNode) -> list[ProblemRow]:

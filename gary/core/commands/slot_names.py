@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gary.core.commands.node_names import ID_LENGTH_MIN, listed
-from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import is_wanted, wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.status.current_problems import with_last_known_names
 from gary.core.deployments.status.problems import Naming
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.model.errors import CommandError, ErrorCode

@@ -5,14 +5,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import is_replicating, replicated_groups
-from gary.core.deployments.scheduling.rebalancing import advertised_relocations
+from gary.core.deployments.status.current_problems import current_problems
 from gary.core.deployments.status.group_health import GroupHealth
-from gary.core.deployments.status.problems import Problem, of_group, on_one_node, problems
+from gary.core.deployments.status.problems import Problem, of_group, on_one_node
 from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.notifications.host_alerts import LOST_S, PLANNED_S, is_under_maintenance, patience_for
 from gary.core.notifications.node_interface import NotifyingNode
@@ -37,10 +36,8 @@ ROLLBACK_S = 5.0
 
 def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts that every member can see."""
-    id, state, view = deployment.id, deployment.state, deployment.view()
-    names, plan = here.cluster.display_name, partial(advertised_relocations, here, state, view)
-    paths, now_s = here.cluster.paths, here.clock.wall_s()
-    for problem in problems(state, view, paths, names, now_s, relocations=plan, room_of=here.cluster.room):
+    id, state = deployment.id, deployment.state
+    for problem in current_problems(here, state, deployment.view()):
         has_own_alert = not problem.degrades or problem.code == ProblemCode.SECOND_INSTANCE
         yield from _failed(id, problem) if has_own_alert else _degraded(here, id, state, problem)
     yield from _failovers(here, id, state)

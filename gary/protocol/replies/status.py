@@ -17,9 +17,14 @@ from gary.protocol.replies.volumes import MoveRow
 
 
 class Verdict(WithProblems):
-    """``state`` is ``whole``, ``converging`` or ``degraded``. ``problems`` are the causes of ``degraded``."""
+    """``state`` is ``whole``, ``converging`` or ``degraded``. ``problems`` are the causes of ``degraded``.
+
+    ``verdict`` is the word for people: the state, or ``stopped``. ``needs_attention``: it has a problem of any kind.
+    """
 
     state: str
+    verdict: NotRequired[str]
+    needs_attention: NotRequired[bool]
     converged: bool
     other_problems: list[ProblemRow]
     is_drill: NotRequired[bool]

@@ -11,11 +11,11 @@ from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, 
 from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replication.update_advice import update_advice
-from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replication.replicated_groups import is_replicating
 from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.status.current_problems import with_last_known_names
 from gary.core.deployments.status.group_health import Damage, GroupHealth, awaiting_import
 from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.deployments.volumes.home_nodes import home_of

@@ -25,8 +25,9 @@ from gary.core.deployments.scheduling.assignment import (
     wanted_slots,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.status.current_problems import with_last_known_names
 from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned
-from gary.core.deployments.volumes.data_places import all_copies, data_names, services_with_anonymous_data, stored_data
+from gary.core.deployments.volumes.data_places import data_names, services_with_anonymous_data, stored_data
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import Generation, NodeId, service_of
 from gary.spec import Pin, caches
@@ -175,17 +176,6 @@ def _role(state: State, node: NodeId) -> str:
     if state.members[node].role is MemberRole.INVITED:
         return "invited"
     return "runner" if state.runs_on(node) else "witness"
-
-
-def with_last_known_names(state: State, names: Naming) -> Naming:
-    """Wrap the node name lookup ``names`` to fall back to the last known name of a lost host that has data."""
-    hosts = {home.node: home.host for home in all_copies(state)}
-
-    def name(node: NodeId) -> str:
-        known = names(node)
-        return hosts.get(node, known) if node.startswith(known) else known
-
-    return name
 
 
 def data(state: State, names: Naming, reports: Mapping[NodeId, ReportReply]) -> list[DataRow]:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.status.current_problems import with_last_known_names
 from gary.core.io.io_requests import ContainerLoad, HostLoad, MeasureUsage
 from gary.core.tasks import Future
 from gary.model.errors import CommandError

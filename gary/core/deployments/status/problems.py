@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING
 from gary.core.deployments.backups.backup_history import backup_of, is_in_future, is_overdue, last_record
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.drills.drill_records import last_drills
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
 from gary.core.deployments.networks.address_holders import grade, holder_of, serving_replicas, successors, valid_holds
 from gary.core.deployments.networks.addresses import networks_of
+from gary.core.deployments.replication.replicated_groups import replicated_groups
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     current_assignments,
@@ -147,6 +149,7 @@ def problems(
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
         *of_backups(state, now_s),
+        *(_of_drills(state) if state.drills else ()),
         *_of_jobs(state, view),
         *_of_updates(state),
         *_of_spread(state, assignments, names, relocations),
@@ -519,6 +522,15 @@ def of_backups(state: State, now_s: float) -> Iterator[Problem]:
             cause = "the last backup is dated ahead of this host's clock, so its age is unknown"
             run = f"check the clocks of the hosts, and {run}"
         yield Problem("", ProblemCode.BACKUP_OVERDUE, cause, run, f"{name} is overdue")
+
+
+def _of_drills(state: State) -> Iterator[Problem]:
+    """A failed drill counts while its source exists, because only another drill from there ends the problem."""
+    sources = {"copy": bool(replicated_groups(state)), "backup": backup_of(state) is not None}
+    for each in (each for each in last_drills(state.drills) if each.failure and sources.get(each.source)):
+        again = shell_command("gary drill {} {}", state.name, {"--backup": each.source == "backup"})
+        title = f"the last drill of {state.name} from a {each.source} failed"
+        yield Problem("", ProblemCode.DRILL_FAILED, each.failure, f"fix that, and run: {again}", title)
 
 
 def _read_logs(state: State, service: str) -> str:
