@@ -16,7 +16,6 @@ import select
 import socket
 import sys
 import threading
-import traceback
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -63,7 +62,7 @@ def _serve_clients(public: socket.socket, server: HttpServer) -> None:
             with suppress(BlockingIOError, ConnectionError):  # The client has gone.
                 server.serve(public.accept()[0])
     finally:
-        traceback.print_exc()
+        sys.excepthook(*sys.exc_info())  # The module ``traceback`` would cost memory.
         os._exit(1)
 
 
