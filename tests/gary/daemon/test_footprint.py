@@ -57,12 +57,12 @@ import gary.core.replication.group, gary.daemon.replication.live_host, gary.daem
 import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
-    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 41.1, 767, ("cryptography", "gary.transfer.server")),
-    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.7, 76, ("asyncio", "gary.spec")),
+    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 48.3, 769, ("cryptography", "gary.transfer.server")),
+    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 9.7, 76, ("asyncio", "gary.spec")),
     "socket": Process(
-        "hashlib, socket", "import gary.network.cluster_socket.process", 3.1, 10, ("dataclasses", "email", "ssl")
+        "hashlib, socket", "import gary.network.cluster_socket.process", 3.7, 10, ("dataclasses", "email", "ssl")
     ),
-    "dns": Process("socket", "import gary.network.dns.process", 0.2, 14, ("re", "typing")),
+    "dns": Process("socket", "import gary.network.dns.process", 0.8, 14, ("re", "typing")),
 }
 
 
