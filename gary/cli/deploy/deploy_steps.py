@@ -130,6 +130,7 @@ def wait_and_report(
     from gary.cli.deploy.deploy_wait import wait_until_converged
     from gary.cli.replication.first_copies import copy_warnings
     from gary.cli.status.problems_output import replica_warnings
+    from gary.cli.status.verdict_output import verdict_word
 
     started, name = time.monotonic(), answer["name"]
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
@@ -151,7 +152,11 @@ def wait_and_report(
     scheduled = sum(slot["reason_code"] == ReasonCode.SCHEDULED for slot in status["slots"])
     counts = f"{healthy - completed - scheduled} healthy" + (f", {completed} completed" if completed else "")
     counts += f", {scheduled} scheduled" if scheduled else ""
-    if not as_json:
+    stopped = sum(service["stopped"] for service in status["services"])
+    counts += f", {stopped} service{'s' * (stopped > 1)} stopped" if stopped else ""
+    if verdict_word(status) == "stopped" and not as_json:
+        print_stdout(f"{name}: stopped; to start it, run: {shell_command('gary start {}', name)}")
+    elif not as_json:
         print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
         print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
 

@@ -32,7 +32,7 @@ def rollback(
             metavar="[GENERATION]",
             min=1,
             max=999_999_999,
-            help="A number from 'gary history'. Default: the last earlier version that did not fail.",
+            help="A number from 'gary history'. Default: the last earlier release that has worked.",
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")] = False,
@@ -43,8 +43,9 @@ def rollback(
 ) -> None:
     """Deploy an earlier generation again, with its images, files, secrets and replica counts.
 
-    It needs no Compose file and no registry. Data in volumes is not rolled back. If the rollback would bring back an
-    old value of a secret, the command says so first, and asks in a terminal.
+    It needs no Compose file and no registry. Data in volumes is not rolled back, and jobs that had completed, such as
+    migrations, do not run again. If the rollback would bring back an old value of a secret, the command says so first,
+    and asks in a terminal.
     """
     agent, app = client(context), app.lower()
     with progress_message(f"planning the rollback of {app}"):

@@ -13,11 +13,17 @@ if TYPE_CHECKING:
 
 
 def lines(status: StatusReply) -> list[str]:
-    """Return a line for each service's rolling update, with its state and the reason."""
-    return [
+    """Return a line for each service's rolling update, with its state and the reason, and one about mixed versions."""
+    updates = [
         f"{update['service']} {update['state']}" + (f": {describe(update['reason'])}" if update["reason"] else "")
         for update in status["updates"]
     ]
+    services: dict[int, list[str]] = {}
+    for row in status.get("mixed_versions", ()):
+        services.setdefault(row["generation"], []).append(row["service"])
+    mix = "; ".join(f"{', '.join(names)} at generation {number}" for number, names in sorted(services.items()))
+    fix = shell_command("to return all services to one release, run: gary rollback {}", status["name"])
+    return [*updates, f"versions are mixed: {mix}", fix] if mix else updates
 
 
 def are_in_progress(status: StatusReply) -> bool:

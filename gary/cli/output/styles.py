@@ -22,6 +22,7 @@ _STYLES = {
     "open": GOOD,
     "succeeded": GOOD,
     "in progress": PENDING,
+    "mixed": PENDING,
     "stopped": DIM,
     "replaced": DIM,
     "kept": GOOD,

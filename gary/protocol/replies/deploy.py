@@ -79,6 +79,7 @@ class DeployDetails(TypedDict, total=False):
     to_generation: int
     from_stamp: str
     old_secrets: list[str]
+    done_jobs: list[str]
     # If the deployment existed
     replicas_before: dict[str, int]
     stamp: str

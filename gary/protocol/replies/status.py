@@ -264,13 +264,19 @@ class Resilience(TypedDict):
     have: int
 
 
+class ServiceVersion(TypedDict):
+    service: str
+    generation: int
+
+
 class VersionedFields(TypedDict, total=False):
-    """Only Gary 0.18 sends ``bound_by_anonymous_volumes``, and only 0.17 the rest.
+    """Only Gary 0.18 sends ``bound_by_anonymous_volumes`` and ``mixed_versions``, and only 0.17 the rest.
 
     ``anonymous_data``: the services that have an anonymous volume, and do not yet stay on their hosts for it.
     """
 
     bound_by_anonymous_volumes: list[str]
+    mixed_versions: list[ServiceVersion]
     anonymous_data: list[str]
     waiting: list[Fields]
     upgrade_has_ended: bool

@@ -83,7 +83,7 @@ def test_a_rollback_passes_over_scaling_and_restarts_and_can_be_undone(shop):
 
 def test_a_rollback_is_refused_if_there_is_no_target_or_the_application_has_changed(shop):
     shop.deploy(1)
-    assert "no earlier version" in shop.refusal("rollback")
+    assert "no earlier release" in shop.refusal("rollback")
     assert "no such generation" in shop.refusal("rollback", generation=2)
     shop.deploy(2)
     plan = shop.run("rollback", dry_run=True)

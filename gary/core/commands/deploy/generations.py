@@ -26,6 +26,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.releases import automatic_rollbacks
+from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.deployments.volumes.chosen_locations import record_locations
 from gary.core.deployments.volumes.home_records import assign_found
@@ -140,11 +142,13 @@ async def update(
     assert state.effective is not None
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec = without_used_directories(state, spec)
-    if hooks := due_hooks(state.spec, spec):
+    done_jobs = tuple(rollback["done_jobs"]) if rollback else still_done(state, command.operation.name, spec)
+    if hooks := due_hooks(state.spec, spec).difference(done_jobs):
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
             encode(spec)
     is_new = _differs(state.spec, spec) or state.is_failing or bool(seeding.loans)
+    is_new = is_new or bool(rollback and automatic_rollbacks(state))  # That ends the report of the failed update.
     planned = plan_change(here, command, deployment.id, state, spec, seeding, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new
     if command.has_flag("dry_run"):
@@ -160,7 +164,7 @@ async def update(
     generation = Generation(state.effective.instance, clock, here.node)
     draft = deployment.document.draft()
     named = command.arguments.get("services") or state.services
-    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named)
+    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named, done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     set_hostnames(state, here.node, hostnames, draft)

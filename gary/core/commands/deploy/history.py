@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -14,11 +14,11 @@ from gary.core.commands.replies import status_json
 from gary.core.commands.volumes.mounts.edits import rollback_notes
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations import history
-from gary.core.deployments.updates.manual_rollback import default_target, old_secrets, rolled_back
+from gary.core.deployments.generations import history, releases
+from gary.core.deployments.updates.manual_rollback import default_target, done_jobs, old_secrets, rolled_back
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation
-from gary.spec import SpecError, encode
+from gary.spec import Spec, SpecError, encode, fingerprint
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -36,13 +36,13 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
     """Reply with the latest generations, newest first."""
     check_is_application(deployment)
     state = deployment.state
-    every, targets = history.generations(state), history.rollback_targets(state)
+    every, targets = releases.generations(state), history.rollback_targets(state)
     rows: list[GenerationRow] = [
         {
             "generation": state.number(generation),
             "stamp": status_json.stamp(generation),
             "current": not index,
-            "outcome": history.past_outcome(state, generation).value
+            "outcome": releases.past_outcome(state, generation).value
             if index
             else history.current_outcome(state, deployment.view()).value,
             "can_roll_back": generation in targets,
@@ -96,17 +96,28 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
         "to_generation": state.number(target),
         "from_stamp": stamp,
         "old_secrets": old_secrets(state.spec, spec),
+        "done_jobs": list(done_jobs(state, target)),
     }
-    notes = list(rollback_notes(state, spec, here.cluster.display_name))
+    notes = [*_job_notes(state, spec, plan), *rollback_notes(state, spec, here.cluster.display_name)]
     answer = await change(here, deployment, spec, command, plan)
     return {**answer, "notes": [*answer["notes"], *notes]}
+
+
+def _job_notes(state: State, spec: Spec, plan: DeployDetails) -> Iterator[str]:
+    """Yield a note for each job that a deploy of ``spec`` would run, and that the rollback does not."""
+    completed = {status.fingerprint for status in state.exits.last.values() if not status.reason}
+    for job in spec.services:
+        if job.name in plan["done_jobs"] and fingerprint(job) not in completed:
+            command = shell_command("gary restart {}/{}", state.name, job.name)
+            cause = f"it has completed in generation {plan['to_generation']}"
+            yield f"the job {job.name} does not run again, because {cause}; to repeat it, run: {command}"
 
 
 def _target(state: State, number: int | None, hint: str) -> Generation:
     if number is None:
         target = default_target(state)
         if target is None:
-            message = f"cannot roll back {state.name}: it has no earlier version that is kept and did not fail"
+            message = f"cannot roll back {state.name}: it has no earlier release that has worked and is still kept"
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)
         return target
     assert state.effective is not None

@@ -16,6 +16,7 @@ from gary.core.commands.replies.shared_resource_json import network
 from gary.core.commands.replies.slot_json import limit_unassigned, missing, slot_rows
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.releases import mixed_versions
 from gary.core.deployments.scheduling.assignment import (
     assignments,
     current_assignments,
@@ -80,7 +81,9 @@ def status(
         {**failure, "node_name": names(node)} for node, own in reports.items() for failure in own.get("failures", ())
     ]
     bound = services_with_anonymous_data(state)
-    anonymous: VersionedFields = {"bound_by_anonymous_volumes": bound} if bound else {}
+    optional: VersionedFields = {"bound_by_anonymous_volumes": bound} if bound else {}
+    if mixed := mixed_versions(state):
+        optional["mixed_versions"] = [{"service": name, "generation": state.number(at)} for name, at in mixed.items()]
     return {
         "name": state.name,
         "id": deployment,
@@ -136,7 +139,7 @@ def status(
             state,
         ),
         "data": data(state, names, reports),
-        **anonymous,
+        **optional,
         "cannot_read": sorted(map(names, view.behind)),
         "resilience": {"wanted": resilience(state, view), "have": len(live_members(state, view))},
         **network(state, view, names),

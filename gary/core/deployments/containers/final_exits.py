@@ -10,9 +10,11 @@ from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.done_jobs import is_done
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import awaits_dependencies
+from gary.spec import Mode
 
 
 def record_terminal_status(
@@ -28,6 +30,9 @@ def record_terminal_status(
         state.exits.status_of(promise),
         state.exits.last.get(promise.slot),
     )
+    if is_skipped(state, promise, stated):
+        _write(state, promise.node, slot, wanted_fingerprint(state, slot), "", draft)
+        return
     if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
         if last is not None and last.fingerprint:
             _write(state, promise.node, slot, "", "", draft)
@@ -42,11 +47,21 @@ def record_terminal_status(
         _write(state, promise.node, slot, "", "", draft)  # The container was started again.
 
 
+def is_skipped(state: State, promise: Promise, stated: Promise) -> bool:
+    """Whether ``stated`` moves a job to a version that a rollback has brought back, and that must not run again."""
+    return promise.generation != stated.generation == state.effective and is_done(state, promise.slot)
+
+
 def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
-    """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status."""
-    if slot in state.exits.last:
-        is_done = state.has_completed(slot, node)
-        _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
+    """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status.
+
+    A global job runs on a new node even after a rollback.
+    """
+    service = state.service(slot)
+    if state.has_completed(slot, node) or (is_done(state, slot) and service and service.mode is not Mode.GLOBAL):
+        _write(state, node, slot, wanted_fingerprint(state, slot), "", draft)
+    elif slot in state.exits.last:
+        _write(state, node, slot, "", "", draft)
 
 
 def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot, draft: Draft) -> None:

@@ -12,7 +12,7 @@ from functools import partial
 
 from gary.core.deployments.backups.restores import waiting_slots, while_restoring
 from gary.core.deployments.containers.dependencies import is_start_awaited
-from gary.core.deployments.containers.final_exits import record_terminal_status
+from gary.core.deployments.containers.final_exits import is_skipped, record_terminal_status
 from gary.core.deployments.containers.hostnames import follow_hostname
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP, run_mark
 from gary.core.deployments.containers.launch_gate import Clearance, clear
@@ -137,6 +137,9 @@ class PromiseKeeper:
                 present = containers.get(promise.slot, ())
                 self._schedules.follow_schedule(state, view, promise, present, may_start, draft, wake_up)
             elif stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
+                if is_skipped(state, promise, stated):
+                    self._restart_states[promise.slot] = RestartState(completed=True)
+                    self._slots.uncopied.pop(promise.slot, None)
                 restart_state = self._restart_states.get(promise.slot, RestartState())
                 if promise.slot not in self._slots.uncopied:
                     record_terminal_status(state, promise, stated, restart_state, draft)

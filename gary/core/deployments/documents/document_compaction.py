@@ -52,7 +52,7 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import NOBODY, generation_in, is_finished, role_in, rollback_targets_in
 from gary.core.deployments.documents.members import GONE, MemberRole
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
+from gary.core.deployments.generations.history import HISTORY_MAX, records_of_targets, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
 from gary.model.identity import Generation, NodeId, Slot, rendezvous
 from gary.spec import Spec
@@ -188,6 +188,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
     needed = promised.union(map(str, latest.values()), _for_rollbacks(document))
     every = filter(None, (generation_in(place, fact) for place, fact in facts.items() if place[0] == SPECS))
     recent = set(map(str, sorted(every, key=lambda generation: generation.order)[-HISTORY_MAX:]))
+    recent.update(map(str, records_of_targets(document.state)))
     needed.update(str(earlier) for place, fact in facts.items() for earlier in rollback_targets_in(place, fact))
     unused_runs = set(document.state.runs).difference(lasting_records(document.state))
     replaced = (each for each in document.state.numberings if each != document.state.numbering(each.start.instance))

@@ -12,6 +12,7 @@ from gary.core.deployments.generations.external_secret_values import origins, wi
 from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.releases import AUTOMATIC_ROLLBACK
 from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -97,7 +98,7 @@ class AutomaticDeploys:
         if due is None:
             return False
         draft = self._sync.document.draft()
-        add_generation(draft, state, self._view(), due.generation, due.spec, self._cause("automatic rollback"))
+        add_generation(draft, state, self._view(), due.generation, due.spec, self._cause(AUTOMATIC_ROLLBACK))
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
             message = (

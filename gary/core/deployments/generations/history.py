@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Container
-from itertools import pairwise
 from typing import Final
 
 from gary import spec as specs
@@ -11,13 +10,16 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.adjustments import COMMANDS, MERGE, adjustments_by
+from gary.core.deployments.generations.adjustments import adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
-from gary.core.deployments.scheduling.assignment import wanted_slots
+from gary.core.deployments.generations.releases import earlier_releases, generations, last_working, mixed_versions
+from gary.core.deployments.jobs.done_jobs import still_done
+from gary.core.deployments.scheduling.assignment import live_promises, wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.updates.update_records import UpdateStage
-from gary.model.identity import Generation
+from gary.model.identity import Generation, Slot, service_of
 from gary.spec import Spec
 from gary.spec.changes import Action
 
@@ -27,8 +29,6 @@ PLACEHOLDERS_KEPT: Final = 50
 ROLLBACKS_KEPT: Final = 3
 CHANGES_MAX: Final = 12
 DETAIL_LENGTH_MAX: Final = 200
-_ADJUSTMENTS: Final = (*COMMANDS, MERGE, "access")
-"""The actions that continue the version of the generation before them."""
 
 
 def add_generation(
@@ -39,18 +39,19 @@ def add_generation(
     spec: Spec,
     cause: Cause,
     named: Container[str] = (),
+    done_jobs: tuple[str, ...] = (),
 ) -> None:
     """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large.
 
-    ``named``: the services that the command is for.
+    ``named``: the services that the command is for. ``done_jobs``: those that a rollback does not run again.
     """
     raise_format(state, draft)
     draft.deploy(generation, spec)
     _fix_numbers(draft, state, generation.instance)
     if spec.services:
-        ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view)
-        ended = Outcome.REPLACED if ended is Outcome.IN_PROGRESS else ended
-        draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended))
+        ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
+        done = done_jobs or still_done(state, cause.action, spec)
+        draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended, done))
     if state.spec is not None:
         for record in adjustments_by(
             cause.action, state.spec, spec, command_clock(state, cause.at_s), generation, named
@@ -81,8 +82,11 @@ def _shortened(detail: str) -> str:
     return detail if len(detail) <= DETAIL_LENGTH_MAX else f"{detail[: DETAIL_LENGTH_MAX - 1]}…"
 
 
-def current_outcome(state: State, view: ClusterView) -> Outcome:
-    """Return how the current generation is going. A replica that has once been healthy counts as a success."""
+def current_outcome(state: State, view: ClusterView, *, is_replaced: bool = False) -> Outcome:
+    """Return how the current generation is going, or has gone if it ``is_replaced`` now.
+
+    In the end, a replica that has found no host is not held against a service whose other replicas have run.
+    """
     current = {
         slot: [promise for promise in state.active_promises.get(slot, ()) if state.versions.is_current(promise)]
         for slot in wanted_slots(state, view)
@@ -91,10 +95,22 @@ def current_outcome(state: State, view: ClusterView) -> Outcome:
         return Outcome.FAILED
     statuses = state.updates.last_statuses.values()
     is_updating = any(status.stage is UpdateStage.OPEN and status.generation == state.effective for status in statuses)
-    has_run = (
-        any(p.once_healthy for p in own) or state.has_completed(slot, view.node) for slot, own in current.items()
-    )
-    return Outcome.SUCCEEDED if all(has_run) and not is_updating else Outcome.IN_PROGRESS
+    missing = {slot for slot, own in current.items() if not _has_run(state, slot, own)}
+    if is_replaced:
+        proven = set(map(service_of, current.keys() - missing))
+        missing = {slot for slot in missing if service_of(slot) not in proven or live_promises(state, view, slot)}
+    if missing or is_updating:
+        return Outcome.REPLACED if is_replaced else Outcome.IN_PROGRESS
+    return Outcome.MIXED if mixed_versions(state) else Outcome.SUCCEEDED
+
+
+def _has_run(state: State, slot: Slot, current: list[Promise]) -> bool:
+    """Whether a job has completed, or another replica has once been healthy."""
+    assert state.spec is not None
+    service, status = state.services[service_of(slot)], state.exits.last.get(slot)
+    if status is not None and state.has_completed(slot, status.node):
+        return True
+    return any(each.once_healthy for each in current) and (bool(service.schedule) or not is_job(state.spec, service))
 
 
 def _has_failed(state: State, promise: Promise) -> bool:
@@ -103,39 +119,20 @@ def _has_failed(state: State, promise: Promise) -> bool:
     return is_failing and (is_job or not promise.once_healthy)
 
 
-def past_outcome(state: State, generation: Generation) -> Outcome:
-    """Return how an earlier generation went. The two sides of a partition may disagree; a failure counts most."""
-    reported = {record.replaced_outcome for record in state.history.values() if record.replaces == generation}
-    if any(rollback.origin == generation for rollback in state.rollbacks):
-        reported.add(Outcome.FAILED)
-    ranked = (Outcome.FAILED, Outcome.SUCCEEDED, Outcome.REPLACED)
-    return next((outcome for outcome in ranked if outcome in reported), Outcome.UNKNOWN)
-
-
-def generations(state: State) -> list[Generation]:
-    """Return the generations since the application was last created, newest first."""
-    instance = None if state.effective is None else state.effective.instance
-    own = (generation for generation in {*state.specs, *state.superseded} if generation.instance == instance)
-    return sorted(own, key=lambda generation: generation.order, reverse=True)
-
-
-def earlier_versions(state: State) -> list[Generation]:
-    """Return the last generation of each earlier version, newest first. Scaling or restarting makes no new version."""
-    return [
-        before
-        for after, before in pairwise(generations(state))
-        if after not in state.history or state.history[after].cause.action not in _ADJUSTMENTS
-    ]
-
-
 def rollback_targets(state: State) -> list[Generation]:
     """Return the earlier generations whose specs, images and files are kept, the most useful one first.
 
-    These are the last version that did not fail, the last three versions, and the last three generations.
+    These are the last release that has worked, the last three releases, and the last three generations.
     """
     if not state.services:
         return []
-    versions = [generation for generation in earlier_versions(state) if generation in state.specs]
-    working = next(([each] for each in versions if past_outcome(state, each) is not Outcome.FAILED), [])
-    wanted = (*working, *versions[:ROLLBACKS_KEPT], *generations(state)[1 : 1 + ROLLBACKS_KEPT])
-    return [generation for generation in dict.fromkeys(wanted) if generation in state.specs]
+    releases = [release[0] for release in earlier_releases(state) if release[0] in state.specs]
+    wanted = (last_working(state), *releases[:ROLLBACKS_KEPT], *generations(state)[1 : 1 + ROLLBACKS_KEPT])
+    return [generation for generation in dict.fromkeys(wanted) if generation and generation in state.specs]
+
+
+def records_of_targets(state: State) -> set[Generation]:
+    """Return the generations whose history records tell whether the releases in ``rollback_targets`` have worked."""
+    targets = rollback_targets(state)
+    judged = {each for release in earlier_releases(state) if release[0] in targets for each in release[:HISTORY_MAX]}
+    return judged.union(record.generation for record in state.history.values() if record.replaces in judged)

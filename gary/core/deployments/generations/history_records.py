@@ -9,10 +9,14 @@ from gary.model.identity import Generation
 
 
 class Outcome(StrEnum):
-    """How a generation went. ``REPLACED``: another one followed before it had succeeded or failed."""
+    """How a generation went. ``REPLACED``: another one followed before it had succeeded or failed.
+
+    ``MIXED``: its services run, but an automatic rollback has left them at different releases.
+    """
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"
+    MIXED = "mixed"
     IN_PROGRESS = "in progress"
     REPLACED = "replaced"
     UNKNOWN = "unknown"
@@ -37,7 +41,8 @@ class Cause:
 class HistoryRecord:
     """``changes``: the service, action and detail of each change. ``replaces``: the generation that was in effect.
 
-    ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own.
+    ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own. ``done_jobs``: the jobs
+    that count as completed without a run (see ``jobs.done_jobs``).
     """
 
     generation: Generation
@@ -45,11 +50,13 @@ class HistoryRecord:
     changes: tuple[tuple[str, str, str], ...] = ()
     replaces: Generation | None = None
     replaced_outcome: Outcome = Outcome.UNKNOWN
+    done_jobs: tuple[str, ...] = ()
 
 
 def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
-    return [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
+    fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
+    return [*fields, record.done_jobs] if record.done_jobs else fields
 
 
 def decode_history(key: str, fields: object) -> HistoryRecord:
@@ -57,7 +64,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
     node, _, text = key.partition("/")
     generation = Generation.parse(text)
     match fields:
-        case [str(action), str(host), int(at_s), str(operator), [*changes], str(replaces), str(outcome), *_] if (
+        case [str(action), str(host), int(at_s), str(operator), [*changes], str(replaces), str(outcome), *later] if (
             generation.author == node and 0 <= at_s < 2**37
         ):
             return HistoryRecord(
@@ -66,6 +73,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
                 tuple(map(_change, changes)),
                 Generation.parse(replaces) if replaces else None,
                 Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
+                tuple(map(str, later[0])) if later and isinstance(later[0], list) else (),
             )
     raise ValueError("invalid history record")
 

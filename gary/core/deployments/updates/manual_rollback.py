@@ -7,8 +7,14 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.history import earlier_versions, past_outcome
 from gary.core.deployments.generations.history_records import Outcome
+from gary.core.deployments.generations.releases import (
+    automatic_rollbacks,
+    earlier_releases,
+    past_outcome,
+    release_outcome,
+)
+from gary.core.deployments.jobs.done_jobs import jobs_not_to_repeat
 from gary.model.identity import Generation
 from gary.spec import File, Spec
 from gary.spec.external import external_files, with_external_files
@@ -17,15 +23,28 @@ from gary.spec.stops import as_started, is_stopped, stopped
 
 
 def default_target(state: State) -> Generation | None:
-    """Return the last version that did not fail and differs from the current one, if its spec is still there."""
-    for generation in earlier_versions(state):
-        if past_outcome(state, generation) is Outcome.FAILED:
-            continue
-        if generation not in state.specs:
+    """Return the last release that has worked and differs from the current one, if its spec is still there.
+
+    After an automatic rollback it need not differ, because going further back would undo a good release.
+    """
+    for release in earlier_releases(state):
+        outcome, last = release_outcome(state, release), release[0]
+        if last not in state.specs and outcome is Outcome.SUCCEEDED:
             return None
-        if rolled_back(state, generation).services != tuple(state.services.values()):
-            return generation
+        if last not in state.specs or outcome is Outcome.FAILED:
+            continue
+        if automatic_rollbacks(state) or rolled_back(state, last).services != tuple(state.services.values()):
+            return last
     return None
+
+
+def done_jobs(state: State, target: Generation) -> tuple[str, ...]:
+    """Return the jobs that had completed in ``target``. Nothing is known of those of a release that has failed."""
+    release = next((each for each in earlier_releases(state) if target in each), None)
+    has_worked = release is not None and release_outcome(state, release) is not Outcome.FAILED
+    if has_worked or past_outcome(state, target) in (Outcome.SUCCEEDED, Outcome.MIXED):
+        return jobs_not_to_repeat(state.specs[target])
+    return ()
 
 
 def rolled_back(state: State, generation: Generation) -> Spec:

@@ -89,7 +89,7 @@ def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: Update
     draft = before.draft()
     draft.deploy(G1, OLD)
     for later in range(ROLLBACKS_KEPT + 1):
-        draft.deploy(replace(G2, clock=G2.clock + later), NEW)
+        draft.deploy(replace(G2, clock=G2.clock + (later << 16)), NEW)
     draft.record_update_status(status)
     before.write(draft)
     after.document.commit_all(facts_to_copy(before.document, after.document))

@@ -1,0 +1,122 @@
+"""Group an application's generations into releases, and decide which of them have worked. No IO.
+
+A deploy, a manual rollback, a restore or a new value of a secret begins a release. Every other generation continues the
+release before it. That includes an automatic rollback, which takes back only the services that have failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from gary import spec as specs
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.adjustments import COMMANDS, MERGE
+from gary.core.deployments.generations.generation_clocks import dated, is_same_version
+from gary.core.deployments.generations.history_records import Outcome
+from gary.core.deployments.updates.update_records import Rollback
+from gary.model.identity import Generation
+from gary.spec import Spec
+
+AUTOMATIC_ROLLBACK: Final = "automatic rollback"
+PROVEN_S: Final = 600
+"""A release in which something has failed counts as working only if it has run well for this long, before or after."""
+_CONTINUING: Final = (*COMMANDS, MERGE, "access", AUTOMATIC_ROLLBACK)
+_RETRIES: Final = ("restart", "start")
+
+Release = Sequence[Generation]
+"""The generations of one release, newest first."""
+
+
+def generations(state: State) -> list[Generation]:
+    """Return the generations since the application was last created, newest first."""
+    instance = None if state.effective is None else state.effective.instance
+    own = (generation for generation in {*state.specs, *state.superseded} if generation.instance == instance)
+    return sorted(own, key=lambda generation: generation.order, reverse=True)
+
+
+def earlier_releases(state: State) -> list[Release]:
+    """Return the releases before the current one, newest first."""
+    found: list[list[Generation]] = []
+    for generation in generations(state):
+        if not found or not _continues(state, found[-1][-1], generation):
+            found.append([])
+        found[-1].append(generation)
+    return [*found[1:]]
+
+
+def _continues(state: State, after: Generation, before: Generation) -> bool:
+    return _action(state, after) in _CONTINUING if after in state.history else is_same_version(after, before)
+
+
+def _action(state: State, generation: Generation) -> str:
+    return state.history[generation].cause.action if generation in state.history else ""
+
+
+def past_outcome(state: State, generation: Generation) -> Outcome:
+    """Return how an earlier generation went. The two sides of a partition may disagree; a failure counts most."""
+    reported = {record.replaced_outcome for record in state.history.values() if record.replaces == generation}
+    if any(rollback.origin == generation for rollback in state.rollbacks):
+        reported.add(Outcome.FAILED)
+    ranked = (Outcome.FAILED, Outcome.MIXED, Outcome.SUCCEEDED, Outcome.REPLACED)
+    return next((outcome for outcome in ranked if outcome in reported), Outcome.UNKNOWN)
+
+
+def release_outcome(state: State, release: Release) -> Outcome:
+    """Return ``SUCCEEDED`` for an earlier release that has worked, ``UNKNOWN`` if it has no records, or ``FAILED``."""
+    outcomes = {generation: past_outcome(state, generation) for generation in reversed(release)}
+    if Outcome.MIXED in outcomes.values() or any(_action(state, each) == AUTOMATIC_ROLLBACK for each in release):
+        return Outcome.FAILED
+    if set(outcomes.values()) == {Outcome.UNKNOWN}:
+        return Outcome.UNKNOWN
+    has_failed = Outcome.FAILED in outcomes.values()
+    ended_at_s = {record.replaces: record.cause.at_s for record in state.history.values()}
+    well_since_s: float | None = dated(state, release[-1]).wall_s
+    for generation, outcome in outcomes.items():
+        action = _action(state, generation)
+        if outcome is Outcome.FAILED:
+            well_since_s = None
+        elif well_since_s is None and action in _RETRIES:
+            well_since_s = dated(state, generation).wall_s
+        has_run = outcome is Outcome.SUCCEEDED and action != "stop"
+        if (
+            has_run
+            and well_since_s is not None
+            and (not has_failed or ended_at_s[generation] >= well_since_s + PROVEN_S)
+        ):
+            return Outcome.SUCCEEDED
+    return Outcome.FAILED
+
+
+def last_working(state: State) -> Generation | None:
+    """Return the last generation of the newest earlier release that has worked, among those whose specs are kept."""
+    kept = (release for release in earlier_releases(state) if release[0] in state.specs)
+    return next((release[0] for release in kept if release_outcome(state, release) is not Outcome.FAILED), None)
+
+
+def automatic_rollbacks(state: State) -> list[Rollback]:
+    """Return the automatic rollbacks since the last deploy or manual rollback, oldest first."""
+    own = (each for each in state.rollbacks if state.effective and is_same_version(each.origin, state.effective))
+    return sorted(own, key=lambda each: each.origin.order)
+
+
+def mixed_versions(state: State) -> Mapping[str, Generation]:
+    """Return the generation that each service is at, if an automatic rollback has left them at different releases.
+
+    Services that are the same in those releases are omitted.
+    """
+    if not (rollbacks := automatic_rollbacks(state)):
+        return {}
+    assert state.spec is not None
+    working = last_working(state) or rollbacks[0].before
+    if working not in state.specs:
+        return {}
+    before, now = _fingerprints(specs.with_restarts_of(state.spec, state.specs[working])), _fingerprints(state.spec)
+    differing = {name for name in before.keys() | now.keys() if before.get(name) != now.get(name)}
+    back = {each.service: each.before if each.service in differing else working for each in rollbacks}
+    ahead = dict.fromkeys(differing - back.keys(), rollbacks[0].origin)
+    return dict(sorted((ahead | back).items())) if ahead else {}
+
+
+def _fingerprints(spec: Spec) -> dict[str, str]:
+    return {service.name: specs.fingerprint(service) for service in spec.services}
