@@ -44,6 +44,9 @@ from gary.text.host_and_port import split_address
 if TYPE_CHECKING:
     from gary.transfer.pacer import Pacer
 
+ARGUMENTS_MAX = 64
+"""More than any operation has. Parsing a body that is full of arguments would take tens of megabytes."""
+_ARGUMENT_NAME = re.compile(r'\s*+[{,]\s*+"(?:[^"\\]++|\\.)*+"\s*+:\s*+')
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
 FIRST_ITEM_WAIT_S = 0.25
@@ -402,7 +405,7 @@ async def _arguments(operation: Operation, request: BaseRequest, values: PathVal
         valid, invalid = read_fields(operation.fields_in(part), given)
         unknown = sorted(given.keys() - {field.name for field in operation.fields_in(part)})
         problems += [
-            f"{part}: {problem}" for problem in (*(f"unknown argument {name!r}" for name in unknown), *invalid)
+            f"{part}: {problem}" for problem in (*(f"unknown argument {name[:64]!r}" for name in unknown), *invalid)
         ]
         arguments |= valid
     if body and not takes_body:
@@ -414,6 +417,7 @@ async def _arguments(operation: Operation, request: BaseRequest, values: PathVal
 
 def _json_object(body: bytes) -> dict[str, object]:
     try:
+        _check_number_of_arguments(body.decode(errors="replace"))
         value = json.loads(body or b"{}", parse_constant=_reject_constant)
         # Reject lone surrogates such as \ud800, which cannot be encoded as UTF-8.
         json.dumps(value, ensure_ascii=False).encode()
@@ -423,6 +427,17 @@ def _json_object(body: bytes) -> dict[str, object]:
     if not isinstance(value, dict):
         raise CommandError(ErrorCode.BAD_REQUEST, "the request body must be a JSON object")
     return value
+
+
+def _check_number_of_arguments(body: str) -> None:
+    """Skip one argument after another, and keep none. Raises ``CommandError``, or the errors of ``json``."""
+    position, decoder = 0, json.JSONDecoder()
+    for _ in range(ARGUMENTS_MAX + 1):
+        if (name := _ARGUMENT_NAME.match(body, position)) is None:
+            return
+        position = decoder.raw_decode(body, name.end())[1]
+    message = f"invalid request body: it has more than {ARGUMENTS_MAX} arguments"
+    raise CommandError(ErrorCode.BAD_REQUEST, message, "see the API reference for the arguments of this route")
 
 
 def _reject_constant(name: str) -> object:

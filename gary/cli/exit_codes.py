@@ -12,6 +12,7 @@ import typer
 from gary.cli.terminal import discard_stdout, print_json, print_stderr, with_global_options
 from gary.model.errors import CommandError, ConfigError, ErrorCode, GaryError
 from gary.model.reasons import describe
+from gary.text.shortening import first_lines
 
 FAILED = 1
 """The exit code for an operation that failed, or a deployment that did not become healthy."""
@@ -97,8 +98,7 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
                 hint = with_global_options(reported.hint)
                 print_json(CommandError(reported.code, reported.message, hint, reported.details).to_json())
             if isinstance(error, BadInput | ConfigError):
-                for problem in error.problems:
-                    print_stderr(str(problem))
+                print_stderr(*first_lines(error.problems, "errors"))
             # An agent's error may quote a stored reason. The CLI's own errors may quote logs, which must stay intact.
             message = describe(reported.message) if isinstance(error, CommandError) else reported.message
             fail(code, error.lines if isinstance(error, LongError) else [message], reported.hint)

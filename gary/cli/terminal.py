@@ -23,6 +23,7 @@ from gary.cli.output.wrapping import wrapped
 from gary.model.errors import CommandError, ErrorCode
 from gary.text.printable import printable
 from gary.text.shell_commands import with_invocation
+from gary.text.shortening import first_lines
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -89,7 +90,7 @@ def _width(stream: TextIO) -> int:
 
 
 def print_warnings(warnings: Iterable[object]) -> None:
-    print_stderr(*(f"warning: {warning}" for warning in warnings))
+    print_stderr(*(f"warning: {warning}" for warning in first_lines(warnings, "warnings")))
 
 
 def print_document(text: str) -> None:

@@ -8,6 +8,7 @@ from enum import Enum, auto
 from typing import Final, TypeVar
 
 from gary.compose.redaction import Redactor
+from gary.text.shortening import LINE_CHARACTERS_MAX, shortened
 
 _SHORT_LIST_MAX: Final = 10
 _ERRORS_MAX: Final = 1000
@@ -213,5 +214,5 @@ class Problems:
 def problem(place: Place, reason: str, hint: str = "", kind: ErrorKind = ErrorKind.OTHER) -> ComposeError:
     """Create a ``ComposeError`` at the file position ``place``, without any value from an environment file."""
     redacted = place.redactor.redacted
-    reason, hint = redacted(reason, place.key), redacted(hint, place.key)
+    reason, hint = (shortened(redacted(text, place.key), LINE_CHARACTERS_MAX) for text in (reason, hint))
     return ComposeError(redacted(place.file), place.line, place.column, redacted(place.key), reason, hint, kind)

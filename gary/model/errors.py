@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from gary.text.shortening import shortened
+
 
 class ErrorCode(StrEnum):
     """The error code of a failed command, used both in HTTP responses and in encrypted responses between nodes.
@@ -43,10 +45,10 @@ class CommandError(GaryError):
     def __init__(
         self, code: ErrorCode, message: str, hint: str = "", details: Mapping[str, object] | None = None
     ) -> None:
-        super().__init__(message)
         self.code = code
-        self.message = message
-        self.hint = hint
+        self.message = shortened(message)
+        self.hint = shortened(hint)
+        super().__init__(self.message)
         self.details = dict(details or {})
 
     def to_json(self) -> dict[str, object]:

@@ -6,6 +6,7 @@ import http.client
 import json
 import socket
 import time
+import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -405,3 +406,23 @@ def test_metrics_are_read_from_the_subsystems_when_scraped() -> None:
     assert "\ngary_gossip_members 5.0\n" in text
     assert "\ngary_gossip_queue_bytes 2.5\n" in text
     assert "process_resident_memory_bytes" in text
+
+
+def test_a_body_full_of_arguments_is_refused_without_parsing_it(agent: AgentDouble) -> None:
+    body = json.dumps({"spec": {}, **{f"a{number}": 0 for number in range(250_000)}}).encode()
+    tracemalloc.start()
+    try:
+        status, answer = _request(agent, "POST", "/v1/deployments", body)
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert (status, len(answer) < 500, b"more than 64 arguments" in answer) == (400, True, True)
+    assert peak_bytes < 4 * len(body)
+
+
+def test_an_error_that_quotes_huge_input_keeps_its_beginning_and_its_end(agent: AgentDouble) -> None:
+    status, answer = _request_json(agent, "POST", "/v1/join", {"peer": "x" * 1_000_000, "y" * 1_000_000: 1})
+    message = answer["error"]["message"]
+    assert (status, len(message) <= 16_000) == (400, True)
+    assert message.startswith(f"join: body: unknown argument '{'y' * 64}'; ")
+    assert "HOST:PORT" in message[-100:]

@@ -147,3 +147,18 @@ def test_commands_accept_a_service_name_as_written_in_the_compose_file() -> None
     assert split_source("shop/Shop.Api") == ("shop", "shop-api", None)
     assert split_slot("shop/Shop.Api/1") == ("shop", "shop-api/1")
     assert split_replicas(["Shop.Api=2"]) == {"shop-api": 2}
+
+
+@pytest.mark.parametrize(
+    ("service", "last"),
+    [
+        (f"command: '{' '.join(f'$V{n}' for n in range(3000))}'", "warning: 2900 more warnings are not shown"),
+        (f"command: ${'V' * 300_000}", "VVV is not set; using an empty string"),
+        (", ".join(f"key{n}: 1" for n in range(300)), "200 more errors are not shown"),
+    ],
+    ids=["variables", "name", "keys"],
+)
+def test_a_huge_file_gives_a_short_output(agent: AgentDouble, service: str, last: str) -> None:
+    text = f"{{name: shop, services: {{web: {{image: x, {service}}}}}}}"
+    output = gary(agent, "deploy", "-", "--detach", text=text).stderr
+    assert (len(output) < 20_000, last in output) == (True, True)
