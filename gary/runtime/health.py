@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import Final
 
 from gary.runtime.base import Health
 from gary.spec import Healthcheck
+
+OUTPUT_CHARACTERS_MAX: Final = 500
+"""How much of the output of a failed check is kept."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,7 @@ from gary.runtime.linux.host import listening_ports, memory_bytes
 from gary.runtime.loop_thread import OwnLoop, on_own_loop, streams_on_own_loop
 from gary.runtime.process_commands import Program, check_ports, program_of, signal_number
 from gary.runtime.process_records import CorruptRecordError, Record, Records, Run
+from gary.runtime.redaction import Confidential
 from gary.spec import SpecError
 
 _log = logging.getLogger(__name__)
@@ -58,7 +59,7 @@ STARTUP_S_MAX: Final = 1.0
 """The longest time that the supervising shell is expected to need to start a container's program."""
 REAP_S_MAX: Final = 1.0
 """How long ``close`` waits for killed health check processes to exit."""
-CHECK_OUTPUT_BYTES_MAX: Final = 500
+CHECK_OUTPUT_BYTES_MAX: Final = 4096
 
 
 class ProcessRuntime(OwnLoop):
@@ -530,8 +531,9 @@ def _container(record: Record, run: Run | None) -> Container:
         if health.is_checked(record.service.healthcheck):
             found = record.health()
         if found is Health.UNHEALTHY:
-            output = logfiles.read(record.check_output, 0)[-CHECK_OUTPUT_BYTES_MAX:].decode(errors="replace").strip()
-            reason = health_check_failed(output)
+            output = logfiles.read(record.check_output, 0)[-CHECK_OUTPUT_BYTES_MAX:].decode(errors="replace")
+            output = Confidential.of_service(record.service).removed_from(output)
+            reason = health_check_failed(output.strip()[-health.OUTPUT_CHARACTERS_MAX :])
     elif run is not None:
         state = ContainerState.EXITED
         ending = record.exit_code()

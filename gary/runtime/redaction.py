@@ -2,7 +2,8 @@
 
 Any argument, variable, volume option or log option may be a password. Engines quote them whole, escaped or in part, so
 each such value is removed, and so is each of its parts between separators. What ``gary status`` shows anyway, such as
-an image, a mount's path or a port, stays. So does the name of the program, which is the usual cause of the error.
+an image, a mount's path or a port, stays. So do the name of the program and the addresses of servers, which are the
+usual causes of an error.
 """
 
 from __future__ import annotations
@@ -22,6 +23,12 @@ _SEPARATORS: Final = (r"[\s,]+", r"""[\s,=:@/;&?%"'`\\()\x00-\x1f]+""")
 _PLAIN_OPTION: Final = re.compile(r"(?:addr|port|(?:nfs)?vers|proto)=[\w.:-]*|r[ow]|r?bind|soft|hard|nolock")
 _MOUNT_OPTIONS: Final = re.compile(r"(?<=, data: ).*(?=: [^:]*\Z)", re.DOTALL)
 _URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s/]*(?=@)")
+_HOST: Final = r"(?P<host>[a-z0-9][a-z0-9_.-]*|\[[0-9a-f:]+\])(?::(?P<port>[0-9]{1,5}))?"
+_URL_SERVER: Final = re.compile(
+    rf"""(?<![^\s="'])(?P<scheme>[a-z][a-z0-9+]*://)(?:[^\s/?#]*@)?{_HOST}(?![^\s/?#"'])(?!.*@)""", re.DOTALL
+)
+"""A later ``@`` may end a password that has a slash or a space."""
+_LOCAL_OR_IP: Final = re.compile(r"(?<![\w.])(?:localhost|[0-9]{1,3}(?:\.[0-9]{1,3}){3})(?::[0-9]{1,5})?(?![\w.])")
 _ESCAPE: Final = re.compile(r"""\\(?:[\\'"abfnrtv]|x[0-9a-f]{2}|u[0-9a-f]{4}|U00(?:0[0-9a-f]|10)[0-9a-f]{4})""")
 """The escape sequences in the quoted strings of Go and Python."""
 
@@ -49,8 +56,8 @@ class Confidential:
     def of_service(cls, service: Service) -> Confidential:
         hooks, test = (*service.post_start, *service.pre_stop), service.healthcheck.test if service.healthcheck else ()
         commands = [(*(service.entrypoint or ()), *(service.command or ())), test[1:], *(h.command for h in hooks)]
-        pairs = (*service.environment, *service.log_options, *(pair for hook in hooks for pair in hook.environment))
-        values = [value for _, value in pairs]
+        pairs = (*service.environment, *(pair for hook in hooks for pair in hook.environment))
+        values = [*(value for _, value in pairs), *log_values(service.log_options)]
         public: list[object] = [service.name, service.image, service.user, service.working_dir, service.log_driver]
         public += (each for port in service.ports for each in (port.host_ip, port.host, port.container))
         public += (device.source for device in service.devices)
@@ -72,13 +79,29 @@ class Confidential:
             items = re.compile(r"[^,]+").finditer(error, *options.span())
             spans += (item.span() for item in items if not _PLAIN_OPTION.fullmatch(item[0]))
         for text, starts in ((error, range(len(error) + 1)), _unescaped(error)):
-            spans += ((starts[start], starts[end]) for start, end in self._occurrences(text))
+            addresses = list(self._addresses(text))
+            spans += (
+                (starts[start], starts[end])
+                for start, end in self._occurrences(text)
+                if not any(first <= start and end <= last for first, last in addresses)
+            )
         kept, position = list[str](), 0
         for start, end in sorted(spans):
             if not kept or error[position:start].strip(" ,"):
                 kept += (error[position:start], HIDDEN)
             position = max(position, end)
         return "".join((*kept, error[position:]))
+
+    def _addresses(self, text: str) -> Iterator[tuple[int, int]]:
+        """Yield where ``text`` names a server. A host or a port that is also a whole value may be a password."""
+        yield from (found.span() for found in _LOCAL_OR_IP.finditer(text))
+        names = set[str]()
+        for url in (url for value in self.values for url in _URL_SERVER.finditer(value)):
+            server = url[0][url.start("host") - url.start() :]
+            names |= {url["scheme"], url["scheme"] + server} | {server, url["host"], url["port"]} - {None, *self.values}
+        for name in names:
+            end = "" if name.endswith("/") else r"(?![\w@-])"
+            yield from (found.span() for found in re.finditer(rf"(?<![\w-]){re.escape(name)}{end}", text))
 
     def _occurrences(self, text: str) -> Iterator[tuple[int, int]]:
         whole = set(self.values)
@@ -95,10 +118,16 @@ class Confidential:
                     yield found.span()
 
 
+def log_values(options: Iterable[tuple[str, str]]) -> Iterator[str]:
+    """Yield the values of a log driver's options, with an address such as ``logs:24224`` as a URL."""
+    for name, value in options:
+        yield f"tcp://{value}" if name.endswith("-address") and re.fullmatch(_HOST, value) else value
+
+
 def _is_between_words(text: str, start: int, end: int) -> bool:
-    """Whether this part of ``text`` stands in a sentence, and not in quotes."""
-    is_quoted = text.count('"', 0, start) % 2 == 1
-    return not is_quoted and text[start - 1 : start] in ("", " ") and text[end : end + 1] in ("", " ", ":", ",")
+    """Whether this part of ``text`` stands in a sentence, and neither in quotes nor after a command's option."""
+    is_quoted = text.count('"', 0, start) % 2 == 1 or re.search(r"(?<!\S)--?\w[\w-]* \Z", text[:start]) is not None
+    return not is_quoted and text[start - 1 : start] in " \n" and text[end : end + 1] in " \n:,"
 
 
 def _unescaped(error: str) -> tuple[str, Sequence[int]]:

@@ -32,7 +32,7 @@ from gary.runtime.docker import mounts
 from gary.runtime.docker.errors import shorten_error
 from gary.runtime.docker.networks import private_ids
 from gary.runtime.errors import StartRefused
-from gary.runtime.redaction import Confidential
+from gary.runtime.redaction import Confidential, log_values
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
 from gary.spec.engine_settings import SETTINGS, Kind
 from gary.spec.model import SettingValue
@@ -642,10 +642,11 @@ def _confidential(body: Mapping[str, Any]) -> Confidential:
     config, log = body["Config"], (body.get("HostConfig") or {}).get("LogConfig") or {}
     test = (config.get("Healthcheck") or {}).get("Test") or ()
     variables = (str(entry).partition("=")[2] for entry in config.get("Env") or ())
+    paths = (mount.get(key) for mount in body.get("Mounts") or () for key in ("Source", "Destination"))
     return Confidential.of(
         (command_of(body), tuple(map(str, test[1:]))),
-        (*variables, *map(str, (log.get("Config") or {}).values())),
-        (mount.get(key) for mount in body.get("Mounts") or () for key in ("Source", "Destination")),
+        (*variables, *log_values((str(name), str(value)) for name, value in (log.get("Config") or {}).items())),
+        (*paths, *(config.get("ExposedPorts") or ())),
     )
 
 

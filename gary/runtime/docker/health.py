@@ -7,12 +7,10 @@ from datetime import datetime
 from typing import Any, Final
 
 from gary.runtime.base import Health, health_check_failed
+from gary.runtime.health import OUTPUT_CHARACTERS_MAX
 from gary.runtime.redaction import Confidential
 
 RETRIES_DEFAULT: Final = 3
-OUTPUT_CHARACTERS_MAX: Final = 500
-_NOT_STARTED: Final = (-1, 126, 127)
-"""The exit codes of a check that the engine or the shell could not start."""
 
 
 def reported(body: Mapping[str, Any]) -> Health:
@@ -49,10 +47,8 @@ def inferred(body: Mapping[str, Any], before: Health | None) -> Health | None:
 def failure(body: Mapping[str, Any], confidential: Confidential) -> str:
     """Return the message for an unhealthy container, including the end of the last health check's output.
 
-    That is a log of the program. But if the check could not start, it is an error that quotes the command.
+    A check that fails often quotes its arguments or a variable, and so does the engine if it cannot start one.
     """
     check = (body["State"]["Health"].get("Log") or [{}])[-1]
-    output = str(check.get("Output") or "")
-    if check.get("ExitCode") in _NOT_STARTED:
-        output = confidential.removed_from(output)
+    output = confidential.removed_from(str(check.get("Output") or ""))
     return health_check_failed(output.strip()[-OUTPUT_CHARACTERS_MAX:])

@@ -26,7 +26,7 @@ from gary.runtime.linux import logfiles, processes
 from gary.runtime.linux.host import is_in_container, ports_in
 from gary.runtime.process import ProcessRuntime, live_processes
 from gary.runtime.process_commands import program_of, signal_number, unsupported_settings
-from gary.runtime.testing import PATIENCE_S, Bench, exited, until, written
+from gary.runtime.testing import PATIENCE_S, Bench, exited, is_found, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, RuntimeName, Service
 
 SLEEPER = Service(name="web", runtime=RuntimeName.PROCESS, command=("sleep", "600"))
@@ -489,3 +489,10 @@ async def test_a_disk_that_does_not_answer_does_not_stall_the_callers_loop(bench
 
     monkeypatch.setattr(process_records.Records, "refresh", blocked_refresh)
     assert await bench.open().containers(None) == []
+
+
+async def test_the_output_of_a_failed_check_has_no_password(bench: Bench) -> None:
+    runtime, check = bench.open(), Healthcheck(("CMD-SHELL", "echo denied for $KEY; false"), interval_s=0.05, retries=1)
+    await runtime.start(bench.request(healthcheck=check, environment=(("KEY", "hunter2Xq"),)))
+    (container,) = await until(runtime, bench.node, is_found(Health.UNHEALTHY))
+    assert container.reason.endswith("denied for ***")

@@ -151,3 +151,31 @@ async def test_docker_quotes_passwords_and_the_runtime_does_not(engine: Engine) 
         assert '"redis-cli ***": executable file not found' in container.reason
     finally:
         await bench.clean()
+
+
+@pytest.mark.parametrize(
+    ("option", "address", "error"),
+    [
+        ("syslog-address", "tcp://127.0.0.1:5140", "dial tcp 127.0.0.1:5140: connect: connection refused"),
+        ("fluentd-address", "logs.internal:24224", "dial tcp: lookup logs.internal: no such host"),
+        ("gelf-address", "udp://[fd00::1]:12201", "cannot connect to udp://[fd00::1]:12201"),
+        ("loki-url", f"https://bob:{PASSWORD}@loki.internal:3100/push", "dial tcp loki.internal:3100: i/o timeout"),
+    ],
+)
+def test_the_address_of_a_log_server_stays(option: str, address: str, error: str) -> None:
+    service = Service("web", "web", log_options=((option, address), ("token", PASSWORD)))
+    assert shorten_error(f"{error} ({PASSWORD})", Confidential.of_service(service)) == f"{error} (***)"
+
+
+@pytest.mark.parametrize(
+    ("values", "password"),
+    [
+        (("postgres://bob:4711/a@db",), "4711"),
+        (("http://db/login?password=a@rest.of.it",), "rest.of.it"),
+        (("http://db.example.com", "example"), "example"),
+        (("postgres://postgres/shop", "postgres"), "postgres"),
+        (("curl -u john.doe:4711",), "4711"),
+    ],
+)
+def test_a_password_that_resembles_an_address_is_removed(values: tuple[str, ...], password: str) -> None:
+    assert Confidential(values).removed_from(f"invalid '{password}'") == "invalid '***'"

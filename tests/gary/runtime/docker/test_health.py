@@ -49,3 +49,17 @@ def test_the_reason_is_the_end_of_a_long_check_output() -> None:
     reason = docker_health.failure(unhealthy(2, [(11, 1)], "progress\n" * 400 + "connection refused\n"), Confidential())
     assert reason.endswith("connection refused")
     assert len(reason) < 600
+
+
+@pytest.mark.parametrize(
+    ("test", "output", "shown"),
+    [
+        ("redis-cli -a $PASSWORD ping", "AUTH hunter2Xq failed\n", "AUTH *** failed"),
+        ("set -x; redis-cli -a sesame ping", "+ redis-cli -a sesame ping\n", "+ *** -a *** ping"),
+        ("curl -f http://localhost:8080/up", "Failed to connect to localhost port 8080", None),
+        ("pg_isready -h 127.0.0.1 || echo database down", "127.0.0.1:5432 - no response\ndatabase down", None),
+    ],
+)
+def test_the_output_of_a_check_keeps_its_cause_and_no_password(test: str, output: str, shown: str | None) -> None:
+    reason = docker_health.failure(unhealthy(2, [(11, 1)], output), Confidential.of([[test]], ["hunter2Xq"]))
+    assert reason.partition(": ")[2] == (shown or output)
