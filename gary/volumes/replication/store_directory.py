@@ -54,8 +54,8 @@ _log = logging.getLogger("gary")
 
 @dataclass(frozen=True, slots=True)
 class SnapshotRecord:
-    """The contents of ``snapshot.json``. ``size_bytes`` and ``shared_bytes`` are from the time ``measured_at``, when
-    ``written_bytes`` was ``written_bytes_then``.
+    """The contents of ``snapshot.json``. ``size_bytes`` and ``shared_bytes`` are from the time ``measured_at`` or
+    later. At that time, ``written_bytes`` was ``written_bytes_then``.
     """
 
     name: str = ""
@@ -103,6 +103,7 @@ class StoreDirectory:
         self.incoming = self.snapshots / INCOMING
         self._new_live = self.path / "live.new"
         self._rounds: _Rounds | None = None
+        self._measure_at = 0.0
         self._pinned = "", 0.0, 0
         """A snapshot's name, until when its measurement counts, and its bytes that the live data no longer has."""
 
@@ -269,7 +270,18 @@ class StoreDirectory:
         if record.measured_at:
             written_bytes = record.written_bytes + btrfs.written_bytes(path, rounds.transaction)[0]
             record = replace(record, written_bytes=written_bytes)
-        return record.measured(*btrfs.written_bytes(path, 0)) if record.is_size_outdated else record
+        return self._with_size(record, path)
+
+    def _with_size(self, record: SnapshotRecord, path: Path) -> SnapshotRecord:
+        """A deletion writes almost nothing. So also measure whenever that takes at most a hundredth of the time."""
+        is_outdated, began_at = record.is_size_outdated, time.monotonic()
+        if not is_outdated and began_at < self._measure_at:
+            return record
+        size_bytes, shared_bytes = btrfs.written_bytes(path, 0)
+        self._measure_at = began_at + 100 * (time.monotonic() - began_at)
+        if is_outdated:
+            return record.measured(size_bytes, shared_bytes)
+        return replace(record, size_bytes=size_bytes, shared_bytes=shared_bytes)
 
     def rewrite_aged_data(self) -> None:
         """Rewrite at most as much as the services changed in the last round. See ``ageing``."""

@@ -136,6 +136,18 @@ async def test_sizes_follow_the_changes(home: StoreHost) -> None:
     assert [snapshot.written_bytes // MIB for snapshot in (first, idle, changed, grown)] == [20, 20, 21, 31]
 
 
+async def test_the_size_follows_a_deletion(home: StoreHost) -> None:
+    data = await home.create_live()
+    shell(data, "head -c 20M /dev/zero > table")
+    await home.take("1")
+    (data / "table").unlink()
+    for number in range(2, 40):  # On a busy machine, a slow measurement delays the next one.
+        if (size_bytes := (await home.take(str(number))).size_bytes) < MIB:
+            break
+        await asyncio.sleep(0.25)
+    assert size_bytes < MIB
+
+
 async def test_an_image_grows_when_metadata_could_not(home: StoreHost) -> None:
     data = await home.create_live()
     shell(data, "for i in $(seq 230); do fallocate -l 1M $i || break; done; sync -f .; rm *[1-9]; sync -f .")
