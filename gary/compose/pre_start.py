@@ -11,7 +11,7 @@ from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.merge import merged_tables
 from gary.compose.readers import is_null, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
-from gary.spec.hooks import hook_name
+from gary.spec.hooks import hook_name, owner_of
 
 _OF_SERVICE: Final = (
     "environment",
@@ -39,6 +39,9 @@ def with_pre_start_jobs(
         return tree, {}
     services, owners = dict(written.entries), {}
     for name, entry in written.entries.items():
+        if owner_of(name) in written.entries and name not in left_out and not name.startswith("x-"):
+            reason = f"this name is reserved for a pre_start hook of {owner_of(name)}"
+            raise InvalidValue(entry.place, reason, "Rename the service, or write it as such a hook")
         service, listed = entry.value, under(entry.value, "pre_start")
         if listed is None or is_null(listed) or name in left_out or name.startswith("x-"):
             continue

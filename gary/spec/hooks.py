@@ -1,4 +1,7 @@
-"""The jobs that ``pre_start`` hooks become. A spec has no key for hooks, so they are recognized by their names."""
+"""The jobs that ``pre_start`` hooks become.
+
+A spec has no key for hooks. They are recognized by their names, which a Compose file may not give to other services.
+"""
 
 from __future__ import annotations
 

@@ -100,6 +100,7 @@ def test_compose_accepts_the_same_file(tmp_path: Path) -> None:
         ("a: {image: x, pre_start: [ports: [80]]}", "unknown key"),
         ("a: {image: x, pre_start: [go]}", "mapping"),
         ("a: {image: x, pre_start: [{}]}, a-pre-start-1: {image: x}", "becomes the job a-pre-start-1"),
+        ("a: {image: x, depends_on: [a-pre-start-1]}, a-pre-start-1: {image: x}", "reserved for a pre_start hook of a"),
         ("a: {image: x, environment: 1, pre_start: [{}]}", "environment"),
     ],
 )
