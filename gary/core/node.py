@@ -170,6 +170,7 @@ class Node:
             self.clock.after,
             lambda node: self.cluster.round_trip_s([node]),
             lambda node: self.cluster.refusal(node),
+            lambda node: self.cluster.display_name(node),
         )
         self.key_access = KeyAccess(self.standing, self.clock, self.check_access, self._state_of)
         self.commands = Commands(self)

@@ -92,7 +92,7 @@ class Requests:
     """The client side of requests to other nodes. ``after(delay_s, due)`` must call ``due(now)`` after the delay.
 
     ``round_trip_s(node)`` returns the measured round-trip time to a node. ``refusal(node)`` returns the error for a
-    node that will not respond, or None.
+    node that will not respond, or None. ``name_of(node)`` returns its name for messages.
     """
 
     def __init__(
@@ -102,12 +102,14 @@ class Requests:
         after: Callable[[float, Callable[[float], None]], object],
         round_trip_s: Callable[[NodeId], float] = lambda node: 0.0,
         refusal: Callable[[NodeId], CommandError | None] = lambda node: None,
+        name_of: Callable[[NodeId], str] = str,
     ) -> None:
         self._send = send
         self._next_id = next_id
         self._after = after
         self._round_trip_s = round_trip_s
         self._refusal = refusal
+        self._name_of = name_of
         self._open: dict[int, _PendingRequest] = {}
 
     def ask(
@@ -213,7 +215,8 @@ class Requests:
             self._transmit(pending, now)
             return
         del self._open[pending.request.id]
-        pending.failed(CommandError(ErrorCode.TIMEOUT, f"the request to node {pending.node} timed out", "try again"))
+        message = f"the request to node {self._name_of(pending.node)} timed out"
+        pending.failed(CommandError(ErrorCode.TIMEOUT, message, "try again"))
 
 
 Seal = Callable[[Mapping[str, Any], bool], Mapping[str, Any]]

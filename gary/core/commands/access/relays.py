@@ -22,12 +22,13 @@ if TYPE_CHECKING:
 async def relay(here: CommandedNode, command: Command[RelayReply]) -> RelayReply:
     """Forward an encrypted command to its target node, and pass the encrypted reply back to the client."""
     responder, node = command.responder, command["node"]
+    name = here.cluster.display_name(node)
     if here.is_expelled:
         raise this_node_expelled()
     if node not in here.cluster.alive:
-        message = f"cannot forward the command: node {node} is not reachable from this node"
+        message = f"cannot forward the command: node {name} is not reachable from this node"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which nodes are reachable")
-    name, arguments = here.cluster.display_name(node), {"envelope": _envelope(command["envelope"])}
+    arguments = {"envelope": _envelope(command["envelope"])}
 
     def pass_on(item: SignedCommandReply | Gap) -> None:
         if encoded := _encoded(item):
@@ -47,7 +48,7 @@ async def relay(here: CommandedNode, command: Command[RelayReply]) -> RelayReply
             raise node_expelled(name) from error
         raise
     if not (encoded := _encoded(last)):
-        raise CommandError(ErrorCode.INTERNAL, f"invalid reply from node {node}: expected encrypted data")
+        raise CommandError(ErrorCode.INTERNAL, f"invalid reply from node {name}: expected encrypted data")
     return encoded
 
 
