@@ -239,6 +239,6 @@ def deploy(
                 wait_for_replication(client(context), answer, timeout_s)
             warn_about_networks(answer)
     if not as_json:
-        for service in () if dry_run else found.spec.services:
+        for service in () if dry_run or answer.get("is_drill") else found.spec.services:
             print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
         print_host_loss(answer, None if dry_run or detach else client(context), is_verbose=verbose or dry_run)

@@ -75,6 +75,8 @@ class DeployDetails(TypedDict, total=False):
 
     # If services must run on one host
     together: list[TiedServices]
+    # In a deploy to a drill, which has no domains
+    is_drill: bool
     # In a rollback
     to_generation: int
     from_stamp: str

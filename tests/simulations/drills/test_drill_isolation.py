@@ -13,6 +13,7 @@ from gary.spec import Mount, MountType, Network, Port, Service, to_json
 from simulations.content.placeholders import external
 from tests.simulations.notifications.test_notifications import QUIET_S, Phone
 from tests.simulations.replicated import VOLUME, Replicated, database, snapshots
+from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import app, deployed, is_whole, planted, settled
 
 pytestmark = pytest.mark.long
@@ -148,3 +149,11 @@ def test_a_drill_raises_no_alarm_and_blocks_no_drain_or_leave():
     cluster.run(10.0)
     assert cluster.answer(kept.host, "leave", {})["left"]
     assert not kept.states()
+
+
+def test_a_deploy_to_a_drill_does_not_print_the_address_of_the_original(tmp_path):
+    kept, file = Kept(), tmp_path / "compose.yaml"
+    web = "{image: img, volumes: [data:/data], x-gary: {domain: shop.example.com}, expose: [80]}"
+    file.write_text(f"{{services: {{web: {web}}}, volumes: {{data: }}}}")
+    code, output = run_gary(kept.cluster, kept.host, "deploy", str(file), "--name", NAME)
+    assert (code, "whole" in output, "example.com" in output) == (0, True, False), output

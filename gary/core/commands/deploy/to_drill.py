@@ -35,4 +35,5 @@ async def deploy_to_drill(
     spec = await plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
     seeding.notes = [f"{spec.name} is a drill, and stays isolated", *isolated.notes]
     seeding.warnings = [f"{each.service} is left out: {each.reason}" for each in isolated.left_out]
-    return await update(here, deployment, with_carried_over(here, deployment.state, spec), command, seeding, hostnames)
+    whole = with_carried_over(here, deployment.state, spec)
+    return {**await update(here, deployment, whole, command, seeding, hostnames), "is_drill": True}
