@@ -20,6 +20,7 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
       alive     the node responds
       suspect   the node has stopped responding, and may soon be declared dead
       dead      the node is down or unreachable
+      unseen    the node has been unreachable since this agent started, or for days
       left      the node left with 'gary leave'
       expelled  the node was removed with 'gary expel'
 

@@ -42,6 +42,9 @@ def nodes_table(answer: NodesReply) -> RenderableType:
             *([_labels(node)] if labels else []),
             short_id(node["node"]),
         )
+    for unseen in answer.get("unseen_nodes", ()):
+        blanks = [""] * (4 + len(labels))
+        table.add(unseen["name"], Text("unseen", BAD), "-", unseen["address"], *blanks, short_id(unseen["node"]))
     for gone in (node for node in answer["nodes"] if "address" not in node):
         table.add(gone["name"], styled_state(gone["status"]), "-", *[""] * (5 + len(labels)), short_id(gone["node"]))
     lines = [*(line for node in nodes for line in causes_with_fixes(node)), *_capability_lines(nodes)]

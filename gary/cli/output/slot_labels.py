@@ -14,7 +14,7 @@ from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id, normalized_name
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.nodes import ExpelledNode, NodeRow, NodesReply
+    from gary.protocol.replies.nodes import ExpelledNode, NodeRow, NodesReply, UnseenNode
 
 _NODE_IN_SLOT = re.compile(r"(?<=[\w-]/)[0-9a-f]{32}(?![\w/])")
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -34,23 +34,24 @@ class SlotLabels:
     def _label(self, node: NodeId) -> str:
         if node not in self._labels:
             try:
-                rows = self._list_nodes()["nodes"]
+                answer = self._list_nodes()
+                rows = [*answer["nodes"], *answer.get("unseen_nodes", ())]
             except GaryError:
                 rows = []  # The text may be the error about this very agent, and is still correct with the ID.
             self._labels |= {node: node, **_labels_of(rows)}
         return self._labels[node]
 
 
-def _labels_of(rows: Sequence[NodeRow | ExpelledNode]) -> dict[NodeId, str]:
+def _labels_of(rows: Sequence[NodeRow | ExpelledNode | UnseenNode]) -> dict[NodeId, str]:
     """Return a label for each node. A name that several nodes have is for the live one, if there is only one."""
-    by_name: dict[str, list[NodeRow | ExpelledNode]] = {}
+    by_name: dict[str, list[NodeRow | ExpelledNode | UnseenNode]] = {}
     for row in rows:
         # Names come from other hosts, and end up in commands that people paste into a shell.
         if _NAME.fullmatch(name := row["name"]) and not is_node_id(name):
             by_name.setdefault(normalized_name(name), []).append(row)
     labels = {row["node"]: row["node"] for row in rows}
     for named in by_name.values():
-        live = [row for row in named if row["status"] in ("alive", "suspect")]
+        live = [row for row in named if row.get("status") in ("alive", "suspect")]
         if len(meant := {row["node"]: row["name"] for row in live or named}) == 1:
             labels |= meant
     return labels

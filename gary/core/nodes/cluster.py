@@ -411,6 +411,10 @@ class Cluster:
         """Like ``missing_since``, but giving up the wait for the node's agent does not restart this time."""
         return self._vanished.get(node, self.missing_since(node))
 
+    def saw_go_down(self, node: NodeId) -> bool:
+        """Whether ``died_at`` is when ``node`` went down. Otherwise it was already down when this agent heard of it."""
+        return node in self._vanished
+
     def vanished_with(self, node: NodeId) -> frozenset[NodeId]:
         """Return ``node`` and all nodes that went down at about the same time, even if they have since returned."""
         at = self._vanished.get(node)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -15,6 +16,7 @@ from gary.spec import Port, Resources, Service, Spec
 from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.host import Host
+from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import SEEDS, app, cluster_of, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
@@ -93,6 +95,38 @@ def test_a_host_that_is_down_is_listed_and_one_that_left_is_not() -> None:
     cluster.run(10.0)
     verdict, message = verdicts(cluster, cluster.hosts[0])["members"]
     assert (verdict, "n2" in message, "n3" in message) == ("warning", True, False)
+
+
+def test_the_downtime_of_a_node_is_never_understated() -> None:
+    cluster = cluster_of(3, seed=1)
+    first, _, lost = cluster.hosts
+    cluster.kill(lost, with_host=False)
+    cluster.run(100.0)
+    assert re.search(r"n2 \(for 9\d s\)", verdicts(cluster, first)["members"][1])
+    cluster.restart(first)
+    cluster.run(15.0)
+    assert "n2 (for at least " in verdicts(cluster, first)["members"][1]
+
+
+def test_a_node_that_restarts_alone_lists_the_others() -> None:
+    cluster = cluster_of(3, seed=1)
+    cluster.run(30.0)
+    for host in cluster.hosts:
+        cluster.kill(host)
+    cluster.start(cluster.hosts[0])
+    cluster.run(10.0)
+    rows = [line.split()[:2] for line in run_gary(cluster, cluster.hosts[0], "nodes")[1].splitlines()]
+    assert sorted(row for row in rows if "unseen" in row) == [["n1", "unseen"], ["n2", "unseen"]]
+
+
+def test_errors_about_an_unreachable_node_have_its_name() -> None:
+    cluster = cluster_of(2, seed=1)
+    first, lost = cluster.hosts
+    relay = {"node": lost.node, "envelope": "AAAA", "timeout_s": 0.2}
+    cluster.kill(lost)
+    assert cluster.command(first, "relay", relay).error["error"]["message"] == "the request to node n1 timed out"
+    cluster.run(20.0)
+    assert "node n1 is not reachable" in cluster.command(first, "relay", relay).error["error"]["message"]
 
 
 @pytest.mark.long

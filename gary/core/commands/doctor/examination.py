@@ -337,9 +337,9 @@ class _Examination:
                 continue
             profile = here.cluster.profile(member.node)
             name = here.cluster.display_name(member.node)
-            since = None if member.status.live else here.clock.now - here.cluster.missing_since(member.node)
+            since = None if member.status.live else here.clock.now - here.cluster.died_at(member.node)
             known = (here.settings.version, PROTOCOL) if profile is None else (profile.version, profile.protocol)
-            found.append(PeerFacts(name, *known, since))
+            found.append(PeerFacts(name, *known, since, may_be_longer=not here.cluster.saw_go_down(member.node)))
         return sorted([*found, *self._peers_unknown_to_gossip(replaced)], key=lambda peer: peer.name)
 
     def _peers_unknown_to_gossip(self, replaced: set[NodeId]) -> Iterator[PeerFacts]:

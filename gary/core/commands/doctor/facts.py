@@ -38,7 +38,8 @@ class PeerFacts:
     """The version and reachability of another node.
 
     ``away_s`` is how long the node has been unreachable, or None if it is alive. ``lost_at`` is its last known address,
-    and is set only if the node is known from disk but not from gossip.
+    and is set only if the node is known from disk but not from gossip. ``may_be_longer``: the node was already down
+    when this agent started or joined.
     """
 
     name: str
@@ -46,6 +47,7 @@ class PeerFacts:
     protocol: int
     away_s: float | None = None
     lost_at: str = ""
+    may_be_longer: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -144,7 +144,8 @@ def members(facts: HostFacts) -> Iterable[Finding]:
 
 
 def _absence(peer: PeerFacts) -> str:
-    since = f"last seen at {peer.lost_at}" if peer.lost_at else f"for {format_duration(peer.away_s or 0.0)}"
+    duration = f"{'at least ' * peer.may_be_longer}{format_duration(peer.away_s or 0.0)}"
+    since = f"last seen at {peer.lost_at}" if peer.lost_at else f"for {duration}"
     return f"{peer.name} ({since})"
 
 
