@@ -186,13 +186,9 @@ def _promotions(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator
 def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[Alert]:
     for entry in state.groups:
         if entry.takeover is not None and abs(here.clock.wall_s() - entry.takeover.at_s) < REMEMBERED_S:
-            (former, at_s, lost_s, if_down_s), home = entry.takeover, entry.record.home
-            lost = f"{lost_s} s of writes to disk"
-            if if_down_s is not None and if_down_s < lost_s:
-                lost = (
-                    f"{if_down_s} s of writes to disk ({lost_s} s if {here.cluster.display_name(former)} kept running)"
-                )
-            title = f"{state.name}/{entry.slots[0]} failed over and may have lost up to {lost}"
+            former, at_s, home = entry.takeover.former_home, entry.takeover.at_s, entry.record.home
+            lost = entry.takeover.describe_loss(here.cluster.display_name(former))
+            title = f"{state.name}/{entry.slots[0]} failed over and may have lost {lost}"
             time = f"{at_s // 3600 % 24:02}:{at_s // 60 % 60:02}:{at_s % 60:02} UTC"
             detail = f"{here.cluster.display_name(home)} took over from {here.cluster.display_name(former)} at {time}."
             yield Alert(

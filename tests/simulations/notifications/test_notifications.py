@@ -318,6 +318,8 @@ def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -
     )
     assert found.group(3, 4) == (home.name, f"{successor.name} took over from {home.name}")
     assert int(found[1]) + 12 == int(found[2]) <= down_s + 10
+    (event,) = (each.message for each in successor.agent.events if "won the election" in each.message)
+    assert event.endswith(found[0].splitlines()[0].removeprefix("shop/web/1 failed over"))
     cluster.restart(successor)
     assert phone.during(2 * QUIET_S) == []
     assert it.safely.violations == []

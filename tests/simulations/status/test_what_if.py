@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -115,9 +116,9 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
     assert running(returning) == running(rows.keys() & after.keys())
     messages = (each.message for host in cluster.live() for each in host.agent.events)
     told = [message for message in messages if "starting from a snapshot" in message]
-    ages_s = sorted(int(message.split()[-3]) for message in told)
+    ages_s = sorted(int(re.findall(r"(\d+) s\b", message)[0]) for message in told)
     predicted_s = sorted(row["lost_writes_s"] for row in rows.values() if row["outcome"] == "fails_over")
-    # A snapshot's age at the takeover also includes the time that the takeover took.
+    # The reported loss is a bound, which may include the time that the takeover took.
     assert all(-12 <= age_s - lost_s <= 30 for age_s, lost_s in zip(ages_s, predicted_s, strict=True))
 
 

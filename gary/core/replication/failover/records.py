@@ -34,6 +34,12 @@ class Takeover(NamedTuple):
     lost_s: int
     lost_if_down_s: int | None = None
 
+    def describe_loss(self, former_home_name: str) -> str:
+        """Return the words in which events and notifications state the loss."""
+        if self.lost_if_down_s is None or self.lost_if_down_s >= self.lost_s:
+            return f"up to {self.lost_s} s of writes to disk"
+        return f"up to {self.lost_if_down_s} s of writes to disk ({self.lost_s} s if {former_home_name} kept running)"
+
 
 @dataclass(frozen=True, slots=True)
 class GroupEntry:

@@ -399,13 +399,16 @@ class Candidacy:
         if saved.voter.live is None:
             base = group.store.find(group.store.newest)
             assert base is not None
-            group.tell(f"{how}; starting from a snapshot that is {missed_s(group, base.position):.0f} s old")
             sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
             saved = stages.start_from(saved, base.position, sources)
             is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
             self._continued_terms = {group.record.term} if is_handed_over else set()
             if not (is_handed_over or self.is_promoting):
                 takeover = takeover_from(group, base.position, has_waited=has_waited)
+                loss = takeover.describe_loss(group.name(takeover.former_home))
+                group.tell(f"{how}; starting from a snapshot, and may have lost {loss}")
+            else:
+                group.tell(f"{how}; starting from a snapshot that is {missed_s(group, base.position):.0f} s old")
         else:
             self._continued_terms.add(saved.voter.live)
         if saved.voter.live is None or self._lease.has_expired:
