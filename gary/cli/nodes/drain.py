@@ -57,7 +57,11 @@ def drain(
     if as_json:
         return
     print_stdout(f"drained {result['name']}")
-    staying = [f"  {row['application']}/{row['slot']}" for row in result.get("staying", ())]
+    rows = {f"  {row['application']}/{row['slot']}": row.get("fails_over") for row in result.get("staying", ())}
+    if replicated := [name for name, fails_over in rows.items() if fails_over]:
+        title = "these replicas stay there, and fail over when the host goes down; --move-data moves them now:"
+        print_stdout(title, *replicated)
+    staying = [name for name, fails_over in rows.items() if not fails_over]
     staying += [f"  those of deployment {id!s:.8}, to which you have no access" for id in result.get("withheld", ())]
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)

@@ -77,7 +77,7 @@ def _copies_table(group: GroupRow) -> RenderableType:
 
 def _copy_state(copy: CopyRow) -> Text:
     if not copy["is_reachable"]:
-        return Text("unreachable, late" if copy["is_late"] else "unreachable", BAD)
+        return Text("unreachable", BAD)
     if copy["is_damaged"]:
         return Text("damaged", BAD)
     if copy["is_late"]:
@@ -141,7 +141,7 @@ def snapshots_table(answer: SnapshotsReply) -> RenderableType:
     for row in answer["snapshots"]:
         updated = ", ".join(row["before_update_of"])
         table.add(
-            row["id"] + (" (may be damaged)" if row["is_damaged"] else ""),
+            row["id"] + " (may be damaged)" * row["is_damaged"] + " (abandoned)" * row.get("is_abandoned", False),
             local_time(row["taken_at"]),
             age(row["age_s"]),
             ", ".join(row["hosts"]),

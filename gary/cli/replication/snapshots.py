@@ -25,7 +25,8 @@ def snapshots(
 
     Gary deletes old snapshots of the history by itself. A KEPT snapshot has writes that the service no longer has, for
     example after a failover, and stays until you remove it. One from before an update stays for at least a day, if the
-    disk has room. SIZE is the approximate size of a snapshot's files, most of which it shares with the others.
+    disk has room. An abandoned snapshot has some of the writes of a kept one, and is deleted like the history. SIZE is
+    the approximate size of a snapshot's files, most of which it shares with the others.
 
     'gary restore APP/SERVICE --snapshot ID' goes back to a snapshot.
     """

@@ -24,7 +24,7 @@ def volumes(
 ) -> None:
     """List or remove the volumes of services on this host.
 
-    OF is the replica that the volume belongs to. STATE is one of:
+    OF names the replicas that need the volume, or else the one that created it. STATE is one of:
 
       \b
       in use      a container uses the volume

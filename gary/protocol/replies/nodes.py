@@ -124,8 +124,11 @@ class CheckNeedsReply(TypedDict):
 
 
 class StayingSlot(TypedDict):
+    """``fails_over``: another host takes over from a copy if this one goes down."""
+
     application: str
     slot: str
+    fails_over: NotRequired[bool]
 
 
 class AnchoredSlot(StayingSlot):

@@ -15,6 +15,8 @@ class SnapshotFacts(TypedDict):
     size_bytes: int
     is_damaged: bool
     before_update_of: list[str]
+    # In a listing: it is not kept, but has writes that the service no longer has
+    is_abandoned: NotRequired[bool]
 
 
 class SnapshotRow(SnapshotFacts):

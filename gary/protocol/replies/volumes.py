@@ -34,6 +34,7 @@ class StoreRow(HostData):
     has_live_data: bool | None
     snapshots: int | None
     image_bytes: int | None
+    needed_by: NotRequired[list[str]]
 
 
 class StoreList(TypedDict):

@@ -233,15 +233,16 @@ def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console, jump_s: flo
         host.wall_skew_s += jump_s
     it.cluster.run(40.0)
     assert [copy["node_name"] for copy in it.group()["copies"] if copy["is_late"]] == [lost.name]
-    assert f"the copy of shop/web/1 on {lost.name} is late" in it.run("ps")
+    assert f"the copy of shop/web/1 on {lost.name} is unreachable" in it.run("ps")
+    assert "late" not in it.run("ps") + it.run("status shop")
     findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
-    assert f"the copy of shop/web/1 on {lost.name} is late" in [finding["what"] for finding in findings]
+    assert f"the copy of shop/web/1 on {lost.name} is unreachable" in [finding["what"] for finding in findings]
     gauges = it.home.agent.gauges()
     assert (gauges["copies_late"], gauges["copy_age_seconds"] > 30) == (1, True)
     it.cluster.start(lost)
     it.cluster.run(15.0)
     late, recovered = (message for message in events(it.home) if message.startswith("the copy on"))
-    assert ("is late" in late, "up to date again" in recovered) == (True, True)
+    assert ("is unreachable" in late, "up to date again" in recovered) == (True, True)
     assert "late" not in it.run("ps")
 
 
@@ -326,3 +327,39 @@ def test_a_home_whose_engine_is_down_is_not_promoted_itself(it: Console) -> None
     it.cluster.run(200.0)
     assert "the container engine is down" in it.run(f"promote shop/web --to {it.home.name} --force", 5)
     assert it.json("promote shop/web --dry-run")["risk"] == f"{it.home.name} may still be writing"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("partition", "fails_over"), [(Partition.FAILOVER, True), (Partition.HOLD, False)])
+def test_a_drain_says_what_happens_when_the_host_goes_down(it: Console, partition: Partition, fails_over: bool) -> None:
+    it.begin(partition)
+    it.at = it.home
+    said = it.run("drain")
+    it.cluster.shut_down(it.home)
+    has_moved = it.cluster.run_until(lambda: it.world.serving() not in ([], [it.home]), 60.0, 1.0)
+    assert (has_moved, "and fail over when" in said, "are down while" not in said) == (fails_over,) * 3
+
+
+@pytest.mark.long
+def test_snapshots_with_writes_that_lost_out_are_marked(it: Console) -> None:
+    it.begin(Partition.FAILOVER)
+    it.cluster.cut(it.home)
+    cut_at_s = it.home.agent.here.clock.wall_s()
+    it.world.until_served(but=it.home)
+    it.cluster.run(20.0)
+    it.cluster.heal()
+    it.cluster.run(20.0)
+    history = {row["id"] for row in it.json("snapshots shop/web")["snapshots"]}
+    it.run(f"move shop/web --to {it.home.name}")
+    rows = it.json("snapshots shop/web")["snapshots"]
+    abandoned = [row for row in rows if row.get("is_abandoned")]
+    assert abandoned
+    assert all(row["taken_at"] >= cut_at_s and row["id"] not in history for row in abandoned)
+    assert it.run("snapshots shop/web").count("(abandoned)") >= 1
+
+
+def test_the_store_of_several_services_is_listed_with_all(it: Console) -> None:
+    it.world = Replicated(1)
+    (web,) = database(Partition.HOLD).services
+    it.cluster, it.at = it.world.cluster, it.world.deploy(replace(database(), services=(web, replace(web, name="x"))))
+    assert "shop/web/1, shop/x/1" in it.run("volumes")

@@ -9,6 +9,7 @@ ID, with which the client can ask the drained node in a signed command.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from gary.core.access.trust.keys import is_signed
@@ -61,7 +62,7 @@ async def drain(here: CommandedNode, command: Command[DrainItem]) -> DrainReply:
 
 async def staying(here: CommandedNode, command: Command, deployment: Deployment) -> StayingReply:
     """Reply with the deployment's stateful slots on this node."""
-    return {"staying": [*map(_describe, staying_slots([deployment]))]}
+    return {"staying": _describe_staying(here, staying_slots([deployment]))}
 
 
 def _target(here: CommandedNode, command: Command) -> NodeId:
@@ -192,7 +193,7 @@ class Draining:
             "moving": len(unfinished),
             "is_done": self._is_done(here, has_unfinished=bool(unfinished)),
             "is_stranded": is_offering and not here.cluster.has_accepting_peer,
-            "staying": [_describe(local) for local in staying if may_see(local.deployment)],
+            "staying": _describe_staying(here, (local for local in staying if may_see(local.deployment))),
             "withheld": sorted({local.deployment.id for local in staying if not may_see(local.deployment)}),
         }
         stopped = (g for g in groups_without(here, here.node) if g.lacks_majority or (g.lacks_copy and not g.is_home))
@@ -227,6 +228,12 @@ class Draining:
 def _signed_message(here: CommandedNode, asker: NodeId, target: NodeId) -> bytes:
     """Return what the CA key signs. The transport authenticates ``asker``, so no other node can reuse the signature."""
     return _PURPOSE + here.standing.ledger.cluster + asker.encode() + target.encode()
+
+
+def _describe_staying(here: CommandedNode, slots: Iterable[LocalSlot]) -> list[StayingSlot]:
+    groups = (group for group in groups_without(here, here.node) if group.fails_over)
+    safe = {LocalSlot(group.deployment, slot) for group in groups for slot in group.slots}
+    return [{**_describe(local), "fails_over": True} if local in safe else _describe(local) for local in slots]
 
 
 def _describe(local: LocalSlot) -> StayingSlot:

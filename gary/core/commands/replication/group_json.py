@@ -23,6 +23,7 @@ from gary.core.replication.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.holder.lost_writes import replaced_at_s
 from gary.core.replication.operations import COPYING
+from gary.core.replication.store.history import is_in_lineage
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import NodeId
 from gary.spec import Partition
@@ -319,6 +320,8 @@ class GroupJson:
                 row["hosts"].append(self.names(node))
                 row["kept_for"] = row["kept_for"] or snapshot.kept_for
                 row["before_update_of"] = sorted({*row["before_update_of"], *snapshot.before_update})
+                if not row["kept_for"] and not is_in_lineage(survey.record, snapshot.position):
+                    row["is_abandoned"] = True
         return sorted(rows.values(), key=lambda row: -row["taken_at"])
 
     def snapshot(self, snapshot: ListedSnapshot) -> SnapshotFacts:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import may_view
+from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.replication.prediction import Obstacle, fate_of, planned_obstacle, recorded_group
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
@@ -38,6 +39,8 @@ class GroupWithout:
         self.lacks_majority = is_voter and (obstacle in (Obstacle.FENCED, Obstacle.NO_MAJORITY) or lacks_votes_too)
         self.lacks_copy = node in (record.home, *record.holders) and obstacle is Obstacle.NO_COPY
         self.is_held = self.is_home and obstacle in (Obstacle.HELD, Obstacle.ONLY_VOTER)
+        self.slots = group.slots
+        self.fails_over = self.is_home and obstacle is None and not data_left_behind(group.state, group.slots)
         able = up.union(each for each in alive if (room := group.here.cluster.room(each)) and room.accepting)
         self.lacks_third_node = is_voter and planned_obstacle(Partition.FAILOVER, sorted(able - {node}), ()) is not None
 

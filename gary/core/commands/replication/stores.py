@@ -92,6 +92,7 @@ def _name(store: Store) -> str:
 
 def _row(here: CommandedNode, listed: ListedStore) -> StoreRow:
     store = listed.store
+    group = here.replicator.groups(store.deployment).get(store.group)
     newest = max(listed.snapshots, key=lambda snapshot: snapshot.written_bytes, default=None)
     return {
         "name": _name(store),
@@ -99,6 +100,7 @@ def _row(here: CommandedNode, listed: ListedStore) -> StoreRow:
         "slot": store.name,
         "path": listed.path,
         "is_needed": _is_needed(here, store) and not listed.is_set_aside,
+        "needed_by": [] if group is None or listed.is_set_aside else list(group.local.data_slots),
         "is_newest": _is_newest(here, listed),
         "is_set_aside": listed.is_set_aside,
         "has_live_data": listed.has_live_data if listed.is_mounted else None,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, failing_as
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
 from gary.core.deployments.documents.state import State
@@ -46,7 +47,8 @@ async def _remove_volume(here: CommandedNode, name: str) -> None:
         raise CommandError(ErrorCode.NOT_FOUND, f"no such volume {name!r}{away}", hint)
     volume, row = found
     if row["needed_by"]:
-        message = f"cannot remove volume {name}: it has the data of replica {row['deployment']}/{row['needed_by'][0]}"
+        replicas = listed([f"replica {row['deployment']}/{slot}" for slot in row["needed_by"]])
+        message = f"cannot remove volume {name}: it has the data of {replicas}"
         remove = shell_command("gary remove {}", row["deployment"])
         hint = f"if the data is no longer needed, remove the application first: '{remove}'"
         raise CommandError(ErrorCode.CONFLICT, message, hint)

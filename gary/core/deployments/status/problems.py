@@ -490,12 +490,12 @@ def of_group(state: State, group: GroupHealth, names: Naming) -> Iterator[Proble
 def _of_copies(state: State, group: GroupHealth, name: str, names: Naming) -> Iterator[Problem]:
     for node in dict.fromkeys((*group.late, *group.unreachable)):
         copy = f"the copy of {name} on {names(node)}"
-        if node in group.late:
+        if node not in group.unreachable:
             cause, fix = "it is missing or older than max_data_loss", _see_status(state)
             yield Problem(node, ProblemCode.COPY_LATE, cause, fix, f"{copy} is late")
-        else:  # It may have every write, but nothing can start from it.
-            cause = "a failover cannot use it"
-            yield Problem(node, ProblemCode.COPY_UNREACHABLE, cause, _CHECK_HOST, f"{copy} is unreachable")
+        else:  # It may have every write, but nothing can start from it. Once it is too old, that is more severe.
+            code = ProblemCode.COPY_LATE if node in group.late else ProblemCode.COPY_UNREACHABLE
+            yield Problem(node, code, "a failover cannot use it", _CHECK_HOST, f"{copy} is unreachable")
     if group.is_behind:
         cause = "its copies have recently been slow to arrive, so a failover may lose more writes than usual"
         fix = "check the load on the hosts' disks and network, or write less; to accept it, raise max_data_loss"

@@ -93,7 +93,8 @@ class LateCopies:
         late |= {node for node, at in self._missing_since.items() if node in self.holders or group.now - at > limit_s}
         for node in sorted(late - self.holders):
             why = f"it is {ages[node]:.0f} s old" if node in ages else "it is missing"
-            group.tell(f"the copy on {group.name(node)} is late: {why}")
+            state = "late" if node in group.here.cluster.alive else "unreachable"
+            group.tell(f"the copy on {group.name(node)} is {state}: {why}")
         for node in sorted((self.holders - late) & group.record.holders):
             group.tell(f"the copy on {group.name(node)} is up to date again")
         self.holders = frozenset(late)
