@@ -90,7 +90,7 @@ _RESERVATION_BYTES_MIN: Final = 6 << 20
 """The smallest memory reservation that Docker accepts."""
 _PORT_TAKEN: Final = re.compile(r"port is already allocated|address already in use|proxy already running")
 _BROKEN: Final = re.compile(
-    r"(?i)no such container|non.running container|network \S+ not found|unable to find network|rw ?layer"
+    r"(?i)no such container|network \S+ not found|unable to find network|rw ?layer"
     r"|overlay2?/.*no such file|id already in use|(?:task|container) \S+ already exists"
 )
 _HEALTH: Final = re.compile(r"\((?:health: )?(starting|healthy|unhealthy)\)")

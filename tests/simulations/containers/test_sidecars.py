@@ -101,3 +101,14 @@ def test_a_sidecar_keeps_its_container_when_its_owner_starts_again(event: str) -
         present = host.engine.present(cluster.clock.now)
         assert [(each.id, each.started_at_s > ended_at) for each in present] == [(app.id, True), (vpn.id, True)]
         assert (pairs(cluster), growth(cluster, 10.0)) == (1, [])
+
+
+def test_a_restart_starts_the_sidecar_once_even_if_its_owner_is_slow_to_stop() -> None:
+    cluster = settled(cluster_of(1, 1), Spec("shop", (replace(APP, replicas=1), replace(VPN, replicas=1))))
+    (host,), started = cluster.hosts, list[str]()
+    host.timing.stop_s = (0.1, 5.0)
+    cluster.driver.watch_starts(lambda host, request: started.append(request.service.name))
+    for _ in range(4):
+        cluster.answer(host, "restart", {"app": "shop"})
+        cluster.run(15.0)
+    assert started == ["vpn", "app"] * 4

@@ -89,6 +89,8 @@ def network_attachments(
         return NetworkAttachments(missing=waiting_for("a container engine with private networks"))
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+        if (owners := state.promise(here.node, owner)) and owners.old_run:  # That run is about to end.
+            found = [each for each in found if NetworkAttachments(owner=each).label != owners.old_run]
         promise = state.promise(here.node, slot)
         return (
             NetworkAttachments(owner=found[0], restarted=promise.wiring if promise else "")

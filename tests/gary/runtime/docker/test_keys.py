@@ -224,6 +224,20 @@ async def test_a_container_that_finds_its_port_taken_is_kept_with_its_network(be
     assert (again.id, again.ports) == (kept.id, kept.ports)
 
 
+async def test_a_sidecar_that_starts_while_its_owner_is_stopped_is_kept(bench: Bench) -> None:
+    runtime, first, second = bench.open(), *(request(bench, i, stop_signal="KILL") for i in range(2))
+    assert isinstance(runtime, KeepingRuntime)
+    owner = await runtime.start(first)
+    second = replace(second, service=replace(second.service, network_mode=f"container:{owner.id}"))
+    sidecar = await runtime.start(second)
+    for container in (sidecar, owner):
+        await runtime.halt(container.id, 0)
+    with pytest.raises(StartRefused):
+        await runtime.start(second)
+    await runtime.start(first)
+    assert (await runtime.start(second)).id == sidecar.id
+
+
 async def test_a_label_cannot_supply_a_hook(bench: Bench, tmp_path: Path) -> None:
     runtime, wanted = bench.open(), request(bench, stop_signal="KILL", volumes=[f"{tmp_path}:/out"])
     label = (pre_stop_label(wanted.name), '[{"Cmd": ["touch", "/out/ran"], "Privileged": true}]')
