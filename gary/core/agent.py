@@ -187,7 +187,7 @@ class Agent:
         """Hand over the stateless replicas, because the host is shutting down. ``Exit`` follows within ``limit_s``."""
         self.here.clock.now = now
         self.here.losses.save()
-        HostShutdown(self.here, limit_s).begin()
+        HostShutdown(self.here, limit_s).begin(self._exit_when_saved)
         return self._finish()
 
     def clock(self, wall_offset_s: float) -> None:

@@ -8,12 +8,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gary.core.deployments.containers.connection_draining import DRAIN_S, Wait
 from gary.core.io.effects import Exit
 from gary.core.node import Node
 from gary.core.nodes.drain_progress import LocalSlot, is_advancing, is_stopping, unfinished_slots
+from gary.core.storage.stored_records import put_shutdown
 
 POLL_S = 0.25
 STALLED_S = 8.0
@@ -33,11 +34,12 @@ class HostShutdown:
         self._handovers_until = now + max(limit_s / 2, limit_s - LAST_STEPS_S)
         self._advanced_at = now
 
-    def begin(self) -> None:
+    def begin(self, exit_when_saved: Callable[[], None]) -> None:
         here = self._here
+        here.persist([put_shutdown(here.boot_epoch)])
         here.replicator.begin_exit()
         if here.cluster.is_isolated or here.clock.now >= self._until:
-            here.emit([Exit()])
+            exit_when_saved()
             return
         here.events.tell("drain", "the host is shutting down; moving this node's stateless replicas to other nodes")
         here.advertising.is_shutting_down = True

@@ -213,6 +213,7 @@ class Node:
             lambda: has_unmoved_replicas(self.deployments.values(), self.node),
         )
         self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
+        self.advertising.shutdown_epoch = stored_records.read_shutdown(stored.records[Table.NODE])
         self.losses = Losses(self, stored.records[Table.NODE], self.standing.ledger.expulsions)
         self.cluster: Cluster = Cluster(
             self.node,

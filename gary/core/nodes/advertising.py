@@ -103,6 +103,8 @@ class Advertising:
         self.host_epoch = host_epoch
         self.is_drained = False
         self.is_shutting_down = False
+        self.shutdown_epoch = 0
+        """The epoch of the last agent before this one that has seen the host shut down."""
         self.is_leaving = False
         self.reservations = Reservations(deployments)
         self.memory_sample: MemorySample | None = None

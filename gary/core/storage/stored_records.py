@@ -9,6 +9,7 @@ The records, by table and name:
                  settled            the data format to which the cluster has finished upgrading; read after a downgrade
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
+                 shutdown           the epoch of the last agent that has seen its host shut down
                  drained            present while an operator has drained the node
                  expelled           the node's id, if it was expelled from a cluster whose records it has lost
                  notices            [notice, ...]: what the receivers of notifications were told (``notices``)
@@ -57,6 +58,7 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES, _HOST_BOOT, _DRAINED, _EXPELLED = "peer_names", "host_boot", "drained", "expelled"
+_SHUTDOWN = "shutdown"
 _NOTICES, _DIRECTORIES = "notices", "directories/"
 KNOWN_HOSTS, PRESENT_AT = "known_hosts", "present_at"
 _EXPIRED = "expired"
@@ -136,6 +138,14 @@ def read_host_boot(records: Records) -> tuple[str, int, int] | None:
 
 def put_host_boot(boot_id: str, host_epoch: int, epoch: int) -> Write:
     return _put(Table.NODE, _HOST_BOOT, [boot_id, host_epoch, epoch])
+
+
+def read_shutdown(records: Records) -> int:
+    return _read_number(records.get(_SHUTDOWN, b""))
+
+
+def put_shutdown(epoch: int) -> Write:
+    return _put(Table.NODE, _SHUTDOWN, epoch)
 
 
 def read_expelled(records: Records) -> NodeId:

@@ -121,13 +121,16 @@ def test_a_server_comes_back_and_a_finished_program_does_not(
     assert it.starts["web"] > 1 or service == "once"
 
 
-def test_a_program_that_finishes_while_its_agent_is_down_stays_finished() -> None:
-    it = Shop(shop())
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_a_program_that_finishes_while_its_agent_is_down_stays_finished(loses_power: bool) -> None:
+    it = Shop(shop(DATA, DATA))
     it.cluster.answer(it.cluster.hosts[0], "restart", {"app": "shop", "service": "once"})
     assert it.cluster.run_until(lambda: "once/1" in it.cluster.running(), 10.0)
     it.cluster.run(1.5)
     it.cluster.kill(host := it.find("once")[0], with_host=False)
-    it.cluster.run(4.0)
+    it.cluster.run(20.0)
+    if loses_power:
+        host.engine.lose_power(it.cluster.clock.now)
     it.cluster.start(host)
     it.assert_settles()
     assert (it.starts["once"], growth(it.cluster, 30.0)) == (2, [])
@@ -142,6 +145,25 @@ def test_a_server_that_exits_while_its_host_shuts_down_has_not_finished() -> Non
     it.cluster.run(1.0)
     reboot(it, host)
     it.assert_settles()
+
+
+@pytest.mark.parametrize(("is_agent_down", "stopping_s"), [(False, 80.0), (True, 5.0)])
+def test_servers_come_back_after_a_shutdown_that_ended_before_all_had_stopped(
+    is_agent_down: bool, stopping_s: float
+) -> None:
+    services = f"web: {{image: web, {DATA}}}, slow: {{image: slow, {DATA}}}"
+    it = Shop(load(None, {}, text=f"{{name: shop, services: {{{services}}}, volumes: {{data: }}}}"))
+    host, web = it.find("web")
+    if is_agent_down:
+        it.cluster.kill(host, with_host=False)
+    else:
+        it.cluster.driver.input(host, host.life, lambda agent, now: agent.shut_down(now, 30.0))
+        assert it.cluster.run_until(lambda: host.agent is None, 40.0)
+    host.engine.crash(web.id, it.cluster.clock.now, exit_code=0)
+    it.cluster.run(stopping_s)
+    host.engine.lose_power(it.cluster.clock.now)
+    it.cluster.start(host)
+    assert it.cluster.run_until(lambda: sorted(it.cluster.running()) == ["slow/1", "web/1"], 40.0)
 
 
 def test_a_crashed_server_and_an_unhealthy_one_start_again_in_their_container() -> None:

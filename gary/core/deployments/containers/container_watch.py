@@ -66,6 +66,7 @@ class ContainerWatch:
                 else RestartState(completed=True, reason=terminal_status.reason)
             )
             container = without_false_success(state, promise, promised_container(state, containers, promise))
+            container = self._outages.with_cause_of_exit(promise, container)
             if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
                 self._operations.mark_stopped(container)
             known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from gary.core.deployments.containers.restart_backoff import RestartState, engine_lost, interrupted
+from gary.core.deployments.containers.restart_backoff import SHUTDOWN_S, RestartState, engine_lost, interrupted
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
@@ -31,6 +31,8 @@ ENGINE_NOTICE_S = 3.0
 ENGINE_FAILOVER_S = 30.0
 """After the container engine has been down this long, other nodes may take over the slots not seen running."""
 ENGINE_NOT_RESPONDING = "the container engine is not responding"
+_UNKNOWN_EXIT_CODES = (None, 255)
+"""Docker reports 255 for a container that it finds dead when it starts, and dates the exit then."""
 
 
 class Outages:
@@ -69,6 +71,23 @@ class Outages:
         is_in_doubt = self.was_unwatched(promise) and not container.has_exited_by_itself
         is_stopped = container.is_stopped_by_hand or self._node.advertising.is_shutting_down
         return interrupted(restart_state, container) if is_in_doubt or is_stopped else restart_state
+
+    def with_cause_of_exit(self, promise: Promise, container: Container | None) -> Container | None:
+        """Mark a program that has finished unseen before a power loss, which has erased the engine's events.
+
+        An engine that shuts down stops all containers. So if another one ran on until the power loss, nothing had
+        stopped this one. That does not hold for a shutdown that was cut short, or for a slot that Gary was stopping.
+        """
+        if container is None or container.exit_code != 0 or not self.was_unwatched(promise):
+            return container
+        may_be_stopped = container.is_stopped_by_hand or promise.state is not PromiseState.HEALTHY
+        if may_be_stopped or promise.boot_epoch <= self._node.advertising.shutdown_epoch:
+            return container
+        exited = (each for each in self._node.engines.containers() if each.state is ContainerState.EXITED)
+        cut_off = (each for each in exited if each.exit_code in _UNKNOWN_EXIT_CODES)
+        if any(each.started_at_s < container.finished_at_s < each.finished_at_s - SHUTDOWN_S for each in cut_off):
+            return replace(container, has_exited_by_itself=True)
+        return container
 
     def was_unwatched(self, promise: Promise) -> bool:
         """Whether this is the first check of the slot's container since the agent or the container engine was down."""
