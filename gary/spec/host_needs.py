@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from gary.spec.floating_addresses import ip_of
 from gary.spec.host_data import host_path_of
 from gary.spec.limits import CREATE_HOST_PATH
-from gary.spec.model import Mode, Port, Service
+from gary.spec.model import Mode, Port, RuntimeName, Service
 from gary.spec.stops import as_started
 from gary.spec.ties import LABEL as ALONE_LABEL
 from gary.spec.ties import name_of_host
@@ -87,11 +87,18 @@ def loopback_ports(service: Service) -> list[str]:
 
 
 def uses_its_host(service: Service) -> bool:
-    """Whether the service is a single server that has a name for its host, and so may use a program there.
+    """Whether the service is a single server that has a name for its host, and so may use a program there."""
+    return name_of_host(service) != "" and _can_stay(service)
 
-    A service that has to follow an address cannot also stay with such a program.
-    """
-    if not name_of_host(service) or ALONE_LABEL in service.service_labels:
+
+def reaches_loopback(service: Service) -> bool:
+    """Whether the service is a single server on the host's network, where it may use the loopback ports of others."""
+    return service.network_mode == "host" and service.runtime is RuntimeName.DOCKER and _can_stay(service)
+
+
+def _can_stay(service: Service) -> bool:
+    """A service that has to follow an address cannot also stay with a program on its host."""
+    if ALONE_LABEL in service.service_labels:
         return False
     follows = service.floating_addresses or any(need.name != DOCKER_BRIDGE for need in address_needs(service))
     return _is_server(started := as_started(service)) and started.replicas <= 1 and not follows

@@ -31,6 +31,7 @@ from gary.core.messaging.outbox import Outbox
 from gary.core.nodes.advertising import Advertising, Settings
 from gary.core.nodes.cluster import Cluster
 from gary.core.nodes.inventory import Inventory
+from gary.core.nodes.reservations import HeldDeployment
 from gary.core.storage.enrolment import Enrolment
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
@@ -307,6 +308,9 @@ class MemberNode(Protocol):
 
     def evaluate(self, deployment: DeploymentId) -> None:
         """Schedule an evaluation of the deployment."""
+
+    @property
+    def deployments(self) -> Mapping[DeploymentId, HeldDeployment]: ...
 
     @property
     def networks(self) -> PrivateNetworks: ...

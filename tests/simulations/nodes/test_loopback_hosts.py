@@ -8,7 +8,7 @@ import pytest
 
 from gary.core.deployments.scheduling.loopback_hosts import REBOOT_S
 from gary.model.host_faults import HostFault
-from gary.spec import Partition, Port, Service, Spec, to_json
+from gary.spec import Partition, Port, RuntimeName, Service, Spec, to_json
 from gary.spec.ties import without_optional_ties
 from tests.gary.spec.test_ties import GATEWAY, mounts, ports, shop
 from tests.simulations.nodes.test_host_choices import report
@@ -225,3 +225,37 @@ def test_a_server_that_gets_a_name_for_its_host_joins_the_data_of_its_sibling_an
 def test_the_deploy_says_how_to_reach_the_port_of_another_application():
     cluster = cluster_of(2, 1)
     assert "use a shared network" in str(cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(CLIENT)}))
+
+
+ON_HOST = app(1, name="front", network_mode="host", runtime=RuntimeName.DOCKER)
+
+
+def front_hosts(cluster, host):
+    return [row["node_name"] for row in cluster.answer(host, "status", {"app": "front"})["slots"]]
+
+
+@pytest.mark.parametrize("index", range(3))
+def test_a_server_on_the_hosts_network_starts_and_stays_beside_the_loopback_port_of_another_application(index):
+    cluster = cluster_of(3, 1)
+    host = cluster.hosts[index]
+    settled(settled(cluster, LOCAL, host), ON_HOST, host)
+    assert "web may use programs on" in run_gary(cluster, host, "drain")[1]
+    cluster.shut_down(host)
+    cluster.run(60.0)
+    cluster.start(host)
+    cluster.run(20.0)
+    assert front_hosts(cluster, host) == [host.name]
+
+
+def test_a_drain_leaves_a_server_on_the_hosts_network_only_beside_such_a_port():
+    cluster = settled(cluster_of(3, 1), ON_HOST)
+    first = host_of(cluster)
+    assert run_gary(cluster, first, "drain")[0] == 0
+    host = host_of(cluster)
+    assert host is not first
+    settled(cluster, LOCAL, host)
+    assert run_gary(cluster, host, "drain")[0] == 0
+    cluster.run(20.0)
+    assert (front_hosts(cluster, host), growth(cluster, 60.0)) == ([host.name], [])
+    settled(cluster, replace(ON_HOST, services=tuple(map(without_optional_ties, ON_HOST.services))), host)
+    assert cluster.run_until(lambda: front_hosts(cluster, host) != [host.name], 30.0, 1.0)

@@ -93,7 +93,7 @@ class PromiseKeeper:
         self._slots.dependencies.observe(state, view, containers, now, wake_up)
         self._slots.kept.update_marks(state, draft)
         clear_old_marks(state, self._node.node, draft)
-        if state.loopback_services or state.loopback_records:
+        if state.loopback_services or state.loopback_clients or state.loopback_records:
             self._handover.anchors.record(state, view, containers, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self._slots.paused(state), draft)

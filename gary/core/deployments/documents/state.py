@@ -49,7 +49,7 @@ from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, servi
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
-from gary.spec.host_needs import address_needs, host_needs, loopback_ports, uses_its_host
+from gary.spec.host_needs import address_needs, host_needs, loopback_ports, reaches_loopback, uses_its_host
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -275,10 +275,18 @@ class State:
         return {name: ports for name, each in self.services.items() if each.ports and (ports := loopback_ports(each))}
 
     @cached_property
+    def loopback_clients(self) -> frozenset[str]:
+        """The services that may use the loopback ports of another application."""
+        on_host = ((name, each) for name, each in self.services.items() if each.network_mode == "host")
+        return frozenset(name for name, each in on_host if reaches_loopback(each))
+
+    @cached_property
     def loopback_services(self) -> frozenset[str]:
-        """The services that stay with the programs on their host: they have only loopback ports, or a name for it."""
+        """The services that stay with the programs on their host. ``loopback_hosts`` explains which these are."""
         users = (name for name, each in self.services.items() if each.extra_hosts and uses_its_host(each))
-        return frozenset((*self.loopback_ports, *users))
+        records = self.loopback_hosts.values() if self.loopback_clients else ()
+        clients = self.loopback_clients.intersection(service_of(record.slot) for record in records if record.node)
+        return clients.union(self.loopback_ports, users)
 
     @cached_property
     def loopback_hosts(self) -> Mapping[Slot, LoopbackHost]:

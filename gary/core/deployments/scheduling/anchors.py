@@ -14,12 +14,17 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.deployments.scheduling.loopback_hosts import loopback_host, set_loopback_host, why_it_stays
+from gary.core.deployments.scheduling.loopback_hosts import (
+    loopback_host,
+    may_use_programs,
+    set_loopback_host,
+    why_it_stays,
+)
 from gary.core.deployments.scheduling.slot_needs import addresses_of, backup_needs, needs_of
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.data_places import data_on
-from gary.core.deployments.volumes.home_nodes import home_of, places
+from gary.core.deployments.volumes.home_nodes import home_of, places, slots_on_same_host
 from gary.core.deployments.volumes.move_records import MoveResult
 from gary.core.nodes.inventory import STALE_S
 from gary.model.identity import NodeId, Slot, service_of
@@ -86,7 +91,7 @@ class Anchors:
         here = self._node
         for own in state.promises_of(here.node):
             last = state.loopback_hosts.get(own.slot)
-            if service_of(own.slot) not in state.loopback_services:
+            if service_of(own.slot) not in state.loopback_services and client_here(here, state, own.slot) != own.slot:
                 if last and last.node and state.versions.is_current(own):
                     set_loopback_host(state, draft, [own.slot], "", "")
             elif last and last.node:
@@ -117,6 +122,8 @@ class Anchors:
         here = self._node
         if (record := loopback_host(state, slot)) and record.node == here.node:
             return why_it_stays(state, record)
+        if record is None and (client := client_here(here, state, slot)):  # Its record may not be written yet.
+            return may_use_programs(state, service_of(client), here.settings.name)
         needs, lacks = needs_of(state, [slot]), set[Need]()
         for node in sorted(node for node in here.cluster.alive if node != here.node) if needs else ():
             self._renew(state, node, needs)
@@ -124,6 +131,17 @@ class Anchors:
                 return None if here.inventory.is_unasked(node, needs) else ""
             lacks.add(lack)
         return f"no other host has {' and '.join(map(str, sorted(lacks)))}" if lacks else ""
+
+
+def client_here(here: MemberNode, state: State, slot: Slot) -> Slot:
+    """Return ``slot`` or one that runs with it, if it may use another application's loopback port on this host."""
+    together = (slot, *slots_on_same_host(state, slot)) if state.loopback_clients else ()
+    client = min((each for each in together if service_of(each) in state.loopback_clients), default="")
+    for other in (each.state for each in here.deployments.values() if client and each.state.name != state.name):
+        served = (each for each in other.loopback_hosts.values() if service_of(each.slot) in other.loopback_ports)
+        if not other.is_removed and any(record.node == here.node for record in served):
+            return client
+    return ""
 
 
 def _was_moved(state: State, slot: Slot, source: NodeId, target: NodeId) -> bool:

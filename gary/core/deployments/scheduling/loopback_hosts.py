@@ -1,6 +1,7 @@
 """Keep a replica on its host if it may work with a program there that is outside its application. No IO.
 
-It may serve that program if it has only loopback ports, or use it if it has a name for its host (``host-gateway``).
+It may serve that program if it has only loopback ports, or use it if it has a name for its host (``host-gateway``). A
+replica on the host's network counts too, from when another application has such ports on its host.
 
 The node that first runs the replica records that it is the *loopback host*. It never offers the replica, or those that
 run with it, and no other node takes them while it is up. If it is lost they fail over, which is a problem. Replicas
@@ -59,7 +60,15 @@ def why_it_stays(state: State, record: LoopbackHost) -> str:
     name = service_of(record.slot)
     if ports := state.loopback_ports.get(name):
         return f"programs on {record.name} may use {ports[0]}"
-    return f"{name} may use programs on {record.name} through {name_of_host(state.services[name])}"
+    return may_use_programs(state, name, record.name)
+
+
+def may_use_programs(state: State, service: str, host: str) -> str:
+    return f"{service} may use programs on {host} through {_way_to_host(state, service)}"
+
+
+def _way_to_host(state: State, service: str) -> str:
+    return name_of_host(state.services[service]) or "127.0.0.1"
 
 
 def what_is_lost(state: State, record: LoopbackHost) -> str:
@@ -67,7 +76,7 @@ def what_is_lost(state: State, record: LoopbackHost) -> str:
     name = service_of(record.slot)
     if ports := state.loopback_ports.get(name):
         return f"programs on {record.name} no longer reach {record.slot} at {', '.join(ports)}"
-    return f"{record.slot} no longer reaches programs on {record.name} through {name_of_host(state.services[name])}"
+    return f"{record.slot} no longer reaches programs on {record.name} through {_way_to_host(state, name)}"
 
 
 def displaced(state: State, promises: Iterable[Promise]) -> Iterator[tuple[Promise, LoopbackHost]]:

@@ -25,6 +25,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.anchors import client_here
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     current_assignments,
@@ -480,6 +481,8 @@ class Recruitment:
         if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
         preferred = keepers(state, slot) or preferred_hosts(state, slot)
+        if not preferred and slot not in state.by_slot and client_here(self._node, state, slot):
+            preferred = frozenset([view.node])
         if not where and (host := only_host(state, view, slot)):
             objections |= {node: why_it_stays(state, host) for node in view.alive if node != host.node}
             preferred = frozenset([host.node])
