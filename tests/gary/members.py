@@ -399,6 +399,7 @@ class _Clock(_Collaborator):
 class _Advertising(_Collaborator):
     reservations = Reservations({})
     memory_sample = None
+    shutdown_epoch = 0
     publish_soon = staticmethod(lambda: None)
     objection = staticmethod(lambda service: "")
 

@@ -135,7 +135,9 @@ class Anchors:
 
 def client_here(here: MemberNode, state: State, slot: Slot) -> Slot:
     """Return ``slot`` or one that runs with it, if it may use another application's loopback port on this host."""
-    together = (slot, *slots_on_same_host(state, slot)) if state.loopback_clients else ()
+    if not state.loopback_clients:
+        return ""
+    together = (slot, *slots_on_same_host(state, slot))
     client = min((each for each in together if service_of(each) in state.loopback_clients), default="")
     for other in (each.state for each in here.deployments.values() if client and each.state.name != state.name):
         served = (each for each in other.loopback_hosts.values() if service_of(each.slot) in other.loopback_ports)
