@@ -513,8 +513,8 @@ MUTATIONS = (
         check="acknowledged",
         bug="a deploy is acknowledged before it is on disk",
         file="gary/core/deployments/documents/document_sync.py",
-        old="not self._waits or self._outbox",
-        new="not self._waits",
+        old=" if wait.writes <= self._outbox.written",
+        new="",
         scenario="one-host-with-a-slow-disk",
     ),
     Mutation(

@@ -38,6 +38,8 @@ class WriteQueue:
         self.failure = ""
         """The error of the last write, or empty if it succeeded."""
         self._is_waiting = False
+        self.written = 0
+        """The number of entries that have reached the disk."""
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -63,6 +65,7 @@ class WriteQueue:
             return False
         durable = [self._entries.popleft() for _ in range(self._in_flight)]
         self._in_flight, self.failure = 0, ""
+        self.written += len(durable)
         for entry in durable:
             entry.after(now)
         self._write()

@@ -37,6 +37,7 @@ async def wait_until_healthy(
     steady_at = progress_at = here.clock.now
     runs, troubled = None, set[Slot]()
     while True:
+        await here.tasks.sleep(POLL_S)
         if instance.state.is_removed:
             raise TaskFailed(source.removal)
         status, now = await _status(here, instance), here.clock.now
@@ -57,7 +58,6 @@ async def wait_until_healthy(
             raise TaskFailed("; ".join(f"{slot} is not healthy: {describe(why)}" for slot, why in trouble.items()))
         steps = here.backups.progress(instance.id) or {row["slot"]: row["reason"] or "starting" for row in waiting}
         show("; ".join(f"{slot}: {_shown(step)}" for slot, step in steps.items()) or "watching the containers")
-        await here.tasks.sleep(POLL_S)
 
 
 def _shown(step: str) -> str:

@@ -55,9 +55,10 @@ RETRY_WRITE_S = 2.0
 
 @dataclass(eq=False, slots=True)
 class _DurabilityWait:
-    """A pending callback: ``done(nodes)`` is called once ``enough()`` live members have ``heads`` on disk."""
+    """``holders`` is set once ``enough()`` live members have ``heads`` on disk. This node has after ``writes``."""
 
     heads: tuple[bytes, ...]
+    writes: int
     enough: Callable[[], int]
     holders: Future[tuple[NodeId, ...]]
 
@@ -300,7 +301,7 @@ class DocumentSync:
     def durable(self, change: bytes, enough: Callable[[], int]) -> Future[tuple[NodeId, ...]]:
         """Wait until ``change`` is on the disks of ``enough()`` live members, this one among them, and return them."""
         future: Future[tuple[NodeId, ...]] = Future(lambda: self._waits.remove(wait))
-        wait = _DurabilityWait((change,), enough, future)
+        wait = _DurabilityWait((change,), self._outbox.written + self.unwritten, enough, future)
         self._waits.append(wait)
         self._waits_begun += 1
         self._invited_with_all.clear()
@@ -331,10 +332,11 @@ class DocumentSync:
 
     def check_waiting(self) -> None:
         """End the waits whose change is now stored by enough members."""
-        if not self._waits or self._outbox:
+        if not self._waits:
             return
         alive = self._node.cluster.alive
-        for wait in list(self._waits):
+        # A busy deployment always has later writes in its queue.
+        for wait in [wait for wait in self._waits if wait.writes <= self._outbox.written]:
             known = {self._node.node, *self._holding(wait.heads), *self._accepted_with_all}
             holding = tuple(sorted(node for node in known if node in alive))
             if len(holding) >= wait.enough():
