@@ -102,12 +102,12 @@ def finish_restore(
     """Wait until all data is back, however long that takes, and then as for a deploy. Return the last state."""
     app, started = answer["name"], time.monotonic()
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
-        restore = _wait_for_data(agent, app, found["spec"]["restore"]["id"], is_quiet=as_json)
+        restore = _wait_for_data(agent, app, found["spec"]["restore"]["id"], answer["generation"], is_quiet=as_json)
     wait_and_report(agent, answer, timeout_s, as_json, "", waited_s=time.monotonic() - started)
     return restore
 
 
-def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> RestoreStatus:
+def _wait_for_data(agent: Client, app: str, id: str, generation: int, *, is_quiet: bool) -> RestoreStatus:
     view, fine_at = ProgressLines(), time.monotonic()
     while True:
         status, is_stuck = status_or_error(agent, app), time.monotonic() > fine_at + STUCK_S
@@ -115,7 +115,7 @@ def _wait_for_data(agent: Client, app: str, id: str, *, is_quiet: bool) -> Resto
             if is_stuck:
                 raise status_unavailable_error(app, status, STUCK_S)
         elif (restore := status.get("restore")) is None or restore["id"] != id:
-            if is_stuck:
+            if is_stuck or status["generation"] > generation:
                 raise NotConverged(f"{app}: a later change has replaced this restore.")
         elif not restore["waiting"]:
             return restore

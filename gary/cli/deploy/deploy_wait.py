@@ -269,7 +269,7 @@ def status_or_error(client: Client, app: str) -> StatusReply | AgentUnreachable 
     except AgentUnreachable as error:
         return error
     except CommandError as error:
-        if error.code in TRANSIENT_ERRORS:
+        if error.code in TRANSIENT_ERRORS and not error.details.get("was_removed"):
             return error
         raise
 

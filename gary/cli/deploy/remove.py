@@ -44,7 +44,7 @@ def remove(
     """
     agent = client(context)
     with progress_message(f"removing {app}"):
-        answer = agent.call(ops.REMOVE, app=app)
+        answer = _begin(agent, app)
     if not detach:
         try:
             _follow(agent, app, timeout_s)
@@ -52,11 +52,21 @@ def remove(
             print_stderr(f"interrupted; {app} is removed, and its containers continue to stop")
             raise
     if as_json:
-        print_json(answer)
+        print_json(answer or {"removed": app})
     else:
-        print_stdout(f"removed {answer['removed']}")
-        for line in _notes(app, answer):
+        print_stdout(f"removed {answer['removed'] if answer else app}")
+        for line in _notes(app, answer) if answer else ():
             print_stderr(line)
+
+
+def _begin(agent: Client, app: str) -> "RemoveReply | None":
+    """Return None if an earlier command has begun the removal, and it is not complete yet."""
+    try:
+        return agent.call(ops.REMOVE, app=app)
+    except CommandError as error:
+        if error.code is ErrorCode.NOT_FOUND and _progress(agent, app):
+            return None
+        raise
 
 
 def _notes(app: str, answer: "RemoveReply") -> Iterator[str]:

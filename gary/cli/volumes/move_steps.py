@@ -120,7 +120,7 @@ def states(id: str, fetch: Callable[[], Iterable[S]]) -> Iterator[S]:
         try:
             rows = fetch()
         except CommandError as error:
-            if error.code not in TRANSIENT_ERRORS:
+            if error.code not in TRANSIENT_ERRORS or error.details.get("was_removed"):
                 raise
             continue
         for row in rows:

@@ -27,7 +27,7 @@ def find_deployment(here: CommandedNode, app: str) -> Deployment:
     if found is None and id not in here.deployments:
         raise _elsewhere(here, app, id)
     if found is None:
-        raise no_such_deployment(app)
+        raise no_such_deployment(app, was_removed=here.deployments[id].state.is_removed)
     return found
 
 
@@ -117,7 +117,8 @@ def _nowhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError | 
         return None
     lost = here.losses.lost().get(id, [])
     if not lost and (not others or here.tombstones.instances(id)):
-        return no_such_deployment(app, is_alone=here.cluster.is_isolated and bool(here.cluster.away()))
+        is_alone = here.cluster.is_isolated and bool(here.cluster.away())
+        return no_such_deployment(app, is_alone=is_alone, was_removed=id in here.tombstones and not is_alone)
     names = ", ".join(here.cluster.display_name(node) for node in sorted({*others, *lost}))
     message = f"{_named(app)} is stored only on unreachable nodes: {names}"
     hint = (
@@ -170,12 +171,15 @@ def _progress(removal: Removal) -> list[StoppingService]:
     return [{"service": service, "waits_for": removal.awaited(service)} for service in services]
 
 
-def no_such_deployment(app: str, *, is_alone: bool = False) -> CommandError:
+def no_such_deployment(app: str, *, is_alone: bool = False, was_removed: bool = False) -> CommandError:
+    """``was_removed`` tells a waiting client that the deployment is not merely too new to be known."""
     called = "" if app.startswith(PSEUDONYM_MARK) else f" {app!r}"
     hint = "'gary ps' lists the deployments"
     if is_alone:
         hint = "this node reaches no other node, so it may not know of a newer deployment; run 'gary doctor'"
-    return CommandError(ErrorCode.NOT_FOUND, f"no such deployment{called}", hint)
+    return CommandError(
+        ErrorCode.NOT_FOUND, f"no such deployment{called}", hint, {"was_removed": True} if was_removed else None
+    )
 
 
 def _named(app: str) -> str:

@@ -12,6 +12,7 @@ import pytest
 
 from gary.cli.backups import backup_steps
 from gary.cli.backups.after_restore import missing_steps
+from gary.core.commands.deployment_lookup import no_such_deployment
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Backup, Network, Restore, Service, Spec, to_json
 from gary.spec.domains import domain_labels
@@ -88,6 +89,21 @@ def test_a_failed_load_ends_the_wait_with_its_reason(agent: AgentDouble, command
     assert result.exit_code == 1
     assert "db/1 on n1: the command exited with code 3" in result.stderr
     assert "Gary has given up the load" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("later", "message"),
+    [
+        ({**WHOLE, "generation": 3}, "a later change has replaced this restore"),
+        (no_such_deployment("shop", was_removed=True), "no such deployment"),
+    ],
+)
+def test_a_replaced_or_removed_restore_ends_the_wait_at_once(
+    agent: AgentDouble, commands: PreparedCommands, later: object, message: str
+) -> None:
+    commands.answers = {"read_backup": [FOUND], "restore": [{**DEPLOYED, "generation": 2}], "status": later}
+    assert message in gary(agent, "restore", "shop").stderr
+    assert [operation for operation, _ in commands.given].count("status") == 1
 
 
 def test_invalid_arguments_reach_no_agent(agent: AgentDouble, commands: PreparedCommands, tmp_path: Path) -> None:

@@ -46,6 +46,15 @@ def test_the_wait_can_be_cut_short(agent: AgentDouble, commands: PreparedCommand
     assert message in result.stderr
 
 
+def test_an_interrupted_command_can_be_repeated(agent: AgentDouble, commands: PreparedCommands) -> None:
+    missing = CommandError(ErrorCode.NOT_FOUND, "no such deployment")
+    commands.answers = {"remove": missing, "holders": [BOTH_STOPPING, BOTH_STOPPING, GONE]}
+    result = gary(agent, "remove", "shop")
+    assert (result.exit_code, result.stdout, result.stderr) == (0, "removed shop\n", "stopping web; then db\n")
+    commands.answers = {"remove": missing, "holders": GONE}
+    assert gary(agent, "remove", "shop").exit_code == 4
+
+
 def test_the_kept_data_is_listed(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"remove": REMOVED | {"kept_data": [{"node_name": "b", "names": ["/srv/a", "data"]}]}}
     assert gary(agent, "remove", "shop", "--detach").stderr == "data kept on b: /srv/a, data\n"
