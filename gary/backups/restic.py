@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import re
 import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from gary.backups.lock_owners import LockOwners
+from gary.backups.unfinished_repository import DirectoryFiles, clear_for_init, new_hostname
 from gary.spec.repositories import CERTIFICATE, SSH_HOSTS, SSH_KEY, Backend, Repository, ssh_destination
 from gary.text.untrusted_json import parse_json_object
 from gary.volumes import paths
@@ -47,6 +50,10 @@ _SSH_OPTIONS: Final = (
     *("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=yes", "UserKnownHostsFile=/scratch/known_hosts"),
     *("GlobalKnownHostsFile=/dev/null", "UpdateHostKeys=no", "ConnectTimeout=20", "ServerAliveInterval=30"),
 )
+_WITHOUT_PROCESS_2: Final = ("/bin/sh", "-c", ': & wait; "$@"; exit $?', "sh")
+"""A lock names the process ID 2, and restic keeps it while any process or thread has that ID."""
+
+_log = logging.getLogger("gary")
 
 T = TypeVar("T")
 Write = Callable[[asyncio.StreamWriter], Awaitable[None]]
@@ -68,17 +75,23 @@ class _Result:
     output: bytes
     errors: list[str]
 
+    @property
+    def is_locked_out(self) -> bool:
+        return self.status == _LOCKED or any("repository is already locked" in error for error in self.errors)
+
 
 class Restic:
     """``work`` is an empty private directory for restic's cache and keys. ``directory`` is the resolved path of a
     directory repository. ``percents`` has the progress of the running processes.
     """
 
-    def __init__(self, repository: Repository, work: Path, directory: Path | None) -> None:
+    def __init__(self, repository: Repository, work: Path, directory: Path | None, owners: LockOwners) -> None:
         self.percents: dict[object, float] = {}
         self._repository = repository
         self._work = work
         self._directory = directory
+        self._owners = owners
+        self._unlocking = asyncio.Lock()
         self._programs = ("restic", "ssh") if repository.backend is Backend.SFTP else ("restic",)
         require(self._programs)
         for name, value in repository.variables:
@@ -106,13 +119,33 @@ class Restic:
         return True
 
     async def create(self) -> None:
-        if (directory := self._directory) is not None:
+        """Create the repository, also where an earlier attempt was killed. No other may be running."""
+        if (directory := self._directory) is None:
+            await self._clear_remote()
+        else:
             if await asyncio.to_thread(paths.status, directory.parent) is None:
                 raise DataError(f"cannot create the repository: the directory {directory.parent} does not exist")
-            if not await asyncio.to_thread(paths.is_vacant, directory):
-                raise DataError(f"cannot create the repository: {directory} is not an empty directory")
             await asyncio.to_thread(paths.make_directory, directory, 0o700)
+            if not await clear_for_init(DirectoryFiles(directory)):
+                raise DataError(f"cannot create the repository: {directory} is not an empty directory")
         await self._run("init", gives_up=True)
+
+    async def _clear_remote(self) -> None:
+        from gary.backups.remote_files import S3Files, SftpFiles  # They are needed once in a repository's life.
+
+        is_s3 = self._repository.backend is Backend.S3
+        try:
+            await clear_for_init(S3Files(self._repository) if is_s3 else SftpFiles(self._repository, self._sftp))
+        except (DataError, OSError) as error:  # Usually the directory or bucket is new. restic reports other faults.
+            _log.info("found no unfinished repository at %s: %s", self._repository.address, paths.describe(error))
+
+    async def _sftp(self, commands: Sequence[str]) -> str:
+        user, host, port = ssh_destination(self._repository.address)
+        await asyncio.to_thread((self._work / "batch").write_text, "".join(f"@{line}\n" for line in commands))
+        options = ("-q", "-b/scratch/batch", "-F/dev/null", "-i/scratch/key", *(f"-o{each}" for each in _SSH_OPTIONS))
+        with ExitStack() as opened:
+            sandbox = replace(self._sandbox(opened, (), new_hostname()), programs=("sftp", "ssh"))
+            return await sandbox.run("sftp", "-Sssh", *options, f"-P{port}", f"{user}@[{host}]")
 
     async def save(
         self, source: Bind, host: str, tags: Sequence[str], *options: str, may_vanish: bool = False
@@ -167,11 +200,25 @@ class Restic:
     async def despite_locks(self, attempt: Callable[[], Awaitable[T]], wait_s: float = LOCK_WAIT_S) -> T:
         """Repeat ``attempt`` while the repository is locked, and remove the locks that restic considers stale."""
         for tries in range(1 + int(wait_s / LOCK_RETRY_S)):
+            await self.remove_own_locks()
             with suppress(Locked):
                 return await attempt()
             await asyncio.sleep(LOCK_RETRY_S if tries else 0)
             await self._run("unlock")
         return await attempt()
+
+    async def remove_own_locks(self) -> None:
+        """Remove the locks of this host's killed processes, which restic would respect for 30 minutes.
+
+        A failure is only logged: a key that may only read must still list and restore.
+        """
+        async with self._unlocking:
+            try:
+                for hostname in self._owners.ended():
+                    self._check(await self._start(("unlock",), gives_up=True, successor_of=hostname))
+                    self._owners.forget(hostname)
+            except (DataError, OSError) as error:
+                _log.warning("cannot remove the lock of a killed restic: %s", paths.describe(error))
 
     async def _run(self, *arguments: str, gives_up: bool = False) -> bytes:
         return self._check(await self._start(arguments, gives_up=gives_up))
@@ -181,7 +228,7 @@ class Restic:
             return result.output
         text = self._redacted(result.errors[-3:]) or f"exit status {result.status}"
         everything = "\n".join(result.errors)
-        if result.status == _LOCKED or "repository is already locked" in everything:
+        if result.is_locked_out:
             raise Locked(f"the repository is locked; a lock expires 30 minutes after its process has ended: {text}")
         is_missing = "unable to open config file" in everything and _NOT_FOUND.search(everything)
         if result.status == _NO_REPOSITORY or is_missing:
@@ -205,32 +252,38 @@ class Restic:
         write: Write | None = None,
         read: Read | None = None,
         gives_up: bool = False,
+        successor_of: str = "",
     ) -> _Result:
-        if self._repository.backend is not Backend.SFTP:
-            return await self._execute(arguments, binds, write, read, gives_up)
-        # restic can exit before it has passed on why ssh failed, so ssh logs to a file.
-        with tempfile.NamedTemporaryFile(dir=self._work) as log:
-            with paths.opened(Path(log.name)) as descriptor:
-                binds = (*binds, Bind(descriptor, _SSH_LOG, is_writable=True))
-                result = await self._execute(arguments, binds, write, read, gives_up)
-            if result.status != _INCOMPLETE:
+        """``successor_of``: the hostname of a process that has ended, whose locks this one considers stale."""
+        # restic removes a lock of its own host if it cannot see the process, and in the sandbox it sees none.
+        hostname, log = successor_of or new_hostname(), None
+        command = (*(_WITHOUT_PROCESS_2 if successor_of else ()), "restic", *self._options(), *arguments)
+        with ExitStack() as opened:
+            if self._repository.backend is Backend.SFTP:
+                # restic can exit before it has passed on why ssh failed, so ssh logs to a file.
+                log = opened.enter_context(tempfile.NamedTemporaryFile(dir=self._work))
+                binds = (*binds, Bind(opened.enter_context(paths.opened(Path(log.name))), _SSH_LOG, is_writable=True))
+            sandbox = replace(self._sandbox(opened, binds, hostname), is_first=bool(successor_of))
+            options = sandbox.options
+            if may_lock := arguments[0] in ("backup", "forget", "check") and "--no-lock" not in arguments:
+                options["pass_fds"].append(record := opened.enter_context(self._owners.starting(hostname)))
+                await asyncio.to_thread(os.fsync, record)
+            line = await asyncio.to_thread(sandbox.command, *command)
+            result = await self._execute(line, options, write, read, gives_up)
+            if may_lock and (result.status in (0, _INCOMPLETE) or result.is_locked_out):
+                self._owners.forget(hostname)
+            if log is not None and result.status != _INCOMPLETE:
                 result.errors.extend(log.read(_ERRORS_BYTES_MAX).decode(errors="replace").splitlines()[-2:])
         return result
 
     async def _execute(
-        self, arguments: Sequence[str], binds: Sequence[Bind], write: Write | None, read: Read | None, gives_up: bool
+        self, command: Sequence[str], options: Mapping[str, Any], write: Write | None, read: Read | None, gives_up: bool
     ) -> _Result:
         pipe = asyncio.subprocess.PIPE
-        with ExitStack() as opened:
-            sandbox = self._sandbox(opened, binds)
-            process = await asyncio.create_subprocess_exec(
-                *await asyncio.to_thread(sandbox.command, "restic", *self._options(), *arguments),
-                stdin=asyncio.subprocess.DEVNULL if write is None else pipe,
-                stdout=pipe,
-                stderr=pipe,
-                limit=1 << 20,
-                **sandbox.options,
-            )
+        stdin = asyncio.subprocess.DEVNULL if write is None else pipe
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=stdin, stdout=pipe, stderr=pipe, limit=1 << 20, **options
+        )
         assert process.stdout is not None
         output = bytearray()
         errors = asyncio.create_task(_errors_of(process, gives_up=gives_up))
@@ -268,7 +321,7 @@ class Restic:
                 raise DataError("restic printed too much")
         output += line
 
-    def _sandbox(self, opened: ExitStack, binds: Sequence[Bind]) -> Sandbox:
+    def _sandbox(self, opened: ExitStack, binds: Sequence[Bind], hostname: str) -> Sandbox:
         own = [
             Bind(opened.enter_context(paths.opened(self._work)), "/scratch", is_writable=True),
             Bind(opened.enter_context(paths.opened(self._work / "passwd")), "/etc/passwd"),
@@ -283,8 +336,6 @@ class Restic:
             **dict.fromkeys(("HOME", "TMPDIR"), "/scratch"),
             "RESTIC_PROGRESS_FPS": "1",
         }
-        # restic removes a lock of its own host if it cannot see the process, and in the sandbox it sees none.
-        hostname = f"gary-{os.urandom(4).hex()}"
         return Sandbox(self._programs, (*own, *binds), self._directory is None, environment, hostname)
 
     def _options(self) -> list[str]:

@@ -73,6 +73,7 @@ class Sandbox:
     ``environment``: its variables. None is inherited, and other users cannot see them.
     ``capabilities``: those that it needs in addition, without ``CAP_``.
     ``has_proc``: it gets a read-only ``/proc`` with only its own processes.
+    ``is_first``: it has the process ID 1, as with ``has_proc``. Otherwise it has 2.
     """
 
     programs: tuple[str, ...]
@@ -82,6 +83,7 @@ class Sandbox:
     hostname: str = "gary"
     capabilities: tuple[str, ...] = ()
     has_proc: bool = False
+    is_first: bool = False
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
@@ -125,6 +127,7 @@ class Sandbox:
     def _isolation(self) -> Iterator[str]:
         yield from ("--die-with-parent", "--unshare-pid", "--unshare-ipc", "--unshare-uts")
         yield from ("--hostname", self.hostname)
+        yield from ("--as-pid-1",) if self.is_first or self.has_proc else ()
         yield from () if self.has_network else ("--unshare-net",)
         yield from ("--cap-drop", "ALL")
         for_files = TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ
@@ -138,7 +141,7 @@ class Sandbox:
             yield from ("--ro-bind", find_program(name), f"{_PROGRAMS}/{name}")
         yield from ("--dev", "/dev")
         if self.has_proc:  # bubblewrap's own init must be absent, because its link "exe" leads to a writable host file.
-            yield from ("--as-pid-1", "--proc", "/proc", "--remount-ro", "/proc")
+            yield from ("--proc", "/proc", "--remount-ro", "/proc")
         for bind in self.binds:
             yield from ("--bind-fd" if bind.is_writable else "--ro-bind-fd", str(bind.descriptor), bind.target)
         yield from ("--remount-ro", "/", "--chdir", "/")

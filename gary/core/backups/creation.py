@@ -2,10 +2,12 @@
 
 Applications that share a repository have no document in common. So the creator gets a lock from the live nodes with the
 lowest IDs, in that order. There is one lock for all repositories, so those nodes learn nothing about the application.
+The lock ends early when the creator's agent has restarted, because restic does not outlive it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -33,12 +35,18 @@ class CreationLock:
     def __init__(self) -> None:
         self._job = ""
         self._until = 0.0
+        self._holder: tuple[NodeId, int] | None = None
+        """The job's node and its boot epoch, which Gary 0.17 does not send."""
 
-    def answer(self, arguments: Json, now: float) -> LockRepositoryCreationReply:
+    def answer(
+        self, asker: NodeId, arguments: Json, boot_epoch_of: Callable[[NodeId], int | None], now: float
+    ) -> LockRepositoryCreationReply:
         """Grant or renew the lock for ``job``, unless another job has it. With ``release``, end it."""
-        job = str(arguments.get("job"))
-        if job != self._job and now < self._until:
+        job, epoch = str(arguments.get("job")), arguments.get("boot_epoch")
+        has_restarted = self._holder is not None and (boot_epoch_of(self._holder[0]) or 0) > self._holder[1]
+        if job != self._job and now < self._until and not has_restarted:
             return {"granted": False}
+        self._holder = (asker, epoch) if isinstance(epoch, int) else None
         self._job, self._until = job, now if arguments.get("release") is True else now + LOCK_S
         return {"granted": True}
 
@@ -46,11 +54,12 @@ class CreationLock:
 async def create_repository(here: BackupNode, job: Job, access: Access) -> None:
     """Create the repository, unless it exists by then."""
     asked: set[NodeId] = set()
+    request = {"job": job.id, "boot_epoch": here.cluster.alive[here.node]}
 
     async def is_granted() -> bool:
         for node in sorted({here.node, *here.cluster.alive})[:GRANTORS]:
             asked.add(node)
-            if (await job.request(node, ops.LOCK_REPOSITORY_CREATION, {"job": job.id})).get("granted") is not True:
+            if (await job.request(node, ops.LOCK_REPOSITORY_CREATION, request)).get("granted") is not True:
                 return False
         return True
 

@@ -23,6 +23,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.scheduled_slots import CLOCK_CHECK_S
 from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import NodeId
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID
 
@@ -39,6 +40,8 @@ class BackupWork:
         self.deployment = deployment
         self.run: BackupRun | None = None
         self.slots: SlotBackup | None = None
+        self._coordinator: NodeId = ""
+        """The node that has asked for ``slots``."""
         self.restorer: Restorer | None = None
         self._closed = ClosedSlots(here, deployment)
         self._tried_s = 0.0
@@ -156,12 +159,16 @@ class BackupWork:
         run.is_manual = True
         return run.report()
 
-    def save_slots(self, arguments: Json) -> BackupSlotsReply:
+    def save_slots(self, asker: NodeId, arguments: Json) -> BackupSlotsReply:
         """Report on this node's share of the backup ``id``. With ``slots``, begin it. With ``cancel``, abort it."""
         if self.slots is None or self.slots.name.id != arguments.get("id"):
+            # A node coordinates one backup at a time. If it begins another, it was killed or has given up this one.
+            is_abandoned = asker == self._coordinator or self._coordinator not in self._node.cluster.alive
+            if self.slots is not None and is_abandoned and "slots" in arguments:
+                self.slots.job.abort("a newer backup has begun")
             if self.slots is not None and self.slots.job.is_running:
                 raise CommandError(ErrorCode.CONFLICT, "another backup of the application is running")
-            self.slots = self._begin_slots(arguments)
+            self.slots, self._coordinator = self._begin_slots(arguments), asker
         if arguments.get("cancel") is True:
             self.slots.job.abort("the backup has failed on another node")
         return self.slots.report()

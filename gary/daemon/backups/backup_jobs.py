@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol, TypeVar
 from gary.backups.client_filter import ClientFilter
 from gary.backups.container_commands import ContainerCommand
 from gary.backups.contents import adopt_contents, link_contents
+from gary.backups.lock_owners import LockOwners
 from gary.backups.restic import Restic
 from gary.config import AgentConfig
 from gary.core.host.host_policy import HostUse, Policy
@@ -109,6 +110,7 @@ class BackupJobs:
         self._engine_url = engine_url
         self._store = Store(config.content_dir.resolve(), config.disk_free_mb * 10**6)
         self._root = config.state_dir.resolve() / "backups"
+        self._lock_owners = config.state_dir.resolve() / "restic-locks"
         self._leftovers = list(self._root.glob("*"))
         self._jobs: dict[str, _Job] = {}
         self._filter = ClientFilter(config.state_dir.resolve())
@@ -142,7 +144,9 @@ class BackupJobs:
         if request.may_create and not await restic.exists():
             await restic.create()
             return ()
-        return tuple(ResticSnapshot(*entry) for entry in await restic.snapshots("gary"))
+        snapshots = await restic.snapshots("gary")
+        await restic.remove_own_locks()  # They may keep out the other hosts of this backup.
+        return tuple(ResticSnapshot(*entry) for entry in snapshots)
 
     @_in_job
     async def has_repository(self, job: _Job, restic: Restic, request: HasRepository) -> bool:
@@ -254,7 +258,7 @@ class BackupJobs:
         await check_copying()
         for directory in (self._root, job.directory, job.directory / "work"):
             await asyncio.to_thread(directory.mkdir, 0o700, exist_ok=True)
-        return Restic(access.repository, job.directory / "work", job.repository)
+        return Restic(access.repository, job.directory / "work", job.repository, LockOwners(self._lock_owners, address))
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
         mount, locator = request.data.mount, await self._data.locator()

@@ -19,6 +19,7 @@ import pytest
 
 from gary.backups import restic as restic_module
 from gary.backups.contents import adopt_contents
+from gary.backups.lock_owners import LockOwners
 from gary.backups.restic import Locked, Restic
 from gary.core.backups.catalog import BackupName, kept_backups
 from gary.core.io.backup_requests import (
@@ -186,12 +187,11 @@ async def test_the_policy_and_the_agents_own_directories_limit_repositories(tmp_
 async def test_a_stream_that_breaks_leaves_no_snapshot_and_a_lock_is_recognized(here: Host, tmp_path: Path) -> None:
     used = await opened(here)
     (tmp_path / "work").mkdir()
-    restic, is_locked = Restic(used.repository, tmp_path / "work", here.files / "repository"), asyncio.Event()
+    restic = Restic(used.repository, tmp_path / "work", here.files / "repository", LockOwners(tmp_path / "owners", ""))
 
     async def break_off(sink: asyncio.StreamWriter) -> None:
         sink.write(b"half a dump" * 100_000)
         await sink.drain()
-        is_locked.set()
         raise DataError("the command exited with code 1")
 
     with pytest.raises(DataError, match="code 1"):
@@ -200,7 +200,9 @@ async def test_a_stream_that_breaks_leaves_no_snapshot_and_a_lock_is_recognized(
     assert await here.ask(CheckRepository(used)) == "", "a check needs no lock"
     with pytest.raises(Locked):
         await restic.forget(("0" * 64,))
-    assert "the repository is locked" in await here.refusal(ForgetSnapshots(used, ("0" * 64,)))
+    assert "the repository is locked" in await here.refusal(ForgetSnapshots(used, ("0" * 64,))), "it is another host's"
+    await restic.remove_own_locks()
+    assert not list(here.files.glob("repository/locks/*"))
 
 
 @contextmanager

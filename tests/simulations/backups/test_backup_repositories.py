@@ -119,6 +119,17 @@ def test_the_loss_of_the_host_that_creates_a_repository_only_delays_the_others(s
     assert len(it.store.creators) == 2
 
 
+@pytest.mark.parametrize("seed", first_of(1, 2, 3))
+def test_nobody_waits_for_an_agent_that_was_restarted_while_it_created_a_repository(seed: int) -> None:
+    it = Site(None, seed=seed)
+    deploy_on_each_host(it)
+    assert it.cluster.run_until(lambda: bool(it.store.creators), 30.0, 0.1)
+    it.cluster.restart(next(host for host in it.cluster.hosts if host.name in it.store.creators))
+    assert it.cluster.run_until(lambda: bool(it.store.repositories), 20.0, 0.1)
+    it.cluster.run(15.0)
+    back_up_on_each_host(it)
+
+
 def test_a_restore_on_another_cluster_claims_no_address_until_the_next_deploy() -> None:
     name = "shop.example.com"
     web = Service("web", image="web", ports=(Port(80, host=80),), floating_addresses=(name,), address_claim="dns")

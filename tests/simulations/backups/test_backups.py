@@ -423,6 +423,17 @@ def test_a_failure_during_the_stop_ends_it_and_leaves_no_backup(fault: str) -> N
     assert it.ids() == []
 
 
+def test_a_backup_can_be_repeated_as_soon_as_its_killed_coordinator_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simulations.content.backup_repositories.TRANSFER_S", 20.0)
+    it = Site(shop(on(DB, "n1"), on(replace(DB, name="files", mounts=(replace(VOLUME, source="files"),)), "n2")))
+    slot = next(slot for slot in ("db/1", "files/1") if it.host(slot) is not it.coordinator)
+    coordinating = it.coordinator
+    it.begin_backup_and_wait_for_the_stop(slot)
+    it.cluster.restart(coordinating)
+    it.cluster.run(5.0)
+    assert [it.backup()["id"]] == it.ids()
+
+
 def test_an_agent_that_is_told_to_exit_during_the_stop_starts_the_service_first() -> None:
     it = Site(shop())
     home = it.host("db/1")

@@ -22,9 +22,9 @@ async def run_backup(here: CommandedNode, command: Command, deployment: Deployme
 
 
 async def save_slots(here: CommandedNode, command: Command, deployment: Deployment) -> BackupSlotsReply:
-    return here.backups.work_for(deployment).save_slots(dict(command.arguments))
+    return here.backups.work_for(deployment).save_slots(command.asker or here.node, dict(command.arguments))
 
 
 class Locks(CreationLock):
     async def lock_creation(self, here: CommandedNode, command: Command) -> LockRepositoryCreationReply:
-        return self.answer(dict(command.arguments), here.clock.now)
+        return self.answer(command.asker or here.node, dict(command.arguments), here.cluster.alive.get, here.clock.now)
