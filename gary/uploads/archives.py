@@ -57,8 +57,7 @@ def atomic_create(path: Path, *, replaces: bool = False) -> Iterator[Path]:
 
     An existing file at ``path`` is overwritten only with ``replaces``.
     """
-    staging = path.with_name(f".{path.name[:50]}.gary-part")
-    remove(staging)
+    staging = remove_staging(path)
     staging.mkdir(0o700)
     descriptor = os.open(staging, os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
@@ -77,6 +76,13 @@ def atomic_create(path: Path, *, replaces: bool = False) -> Iterator[Path]:
     finally:
         os.close(descriptor)
         remove(staging)
+
+
+def remove_staging(path: Path) -> Path:
+    """Delete what a killed ``atomic_create`` has left beside ``path``. Return where that was."""
+    if os.path.lexists(staging := path.with_name(f".{path.name[:50]}.gary-part")):
+        remove(staging)
+    return staging
 
 
 def remove(path: Path) -> None:

@@ -32,6 +32,7 @@ from gary.uploads.archives import (
     Permissions,
     atomic_create,
     remove,
+    remove_staging,
     restore_permissions,
     set_permissions,
     unpack,
@@ -190,6 +191,7 @@ class HostFiles:
         ``live`` is its place in replicated data. That may come from a snapshot that is older than the mount.
         """
         path = live or Path(mount.source)
+        remove_staging(path)
         if _is_missing(str(path)):
             if not may_seed and live is None:
                 raise MountError(
@@ -244,6 +246,7 @@ class HostFiles:
 
     def _create(self, path: Path, base: str, user: str) -> None:
         if not _is_missing(str(path)):
+            remove_staging(path)
             return
         if _is_missing(base):
             raise MountError(f"{base} is missing on this host and may have held data; restore it, or create it")
@@ -305,8 +308,9 @@ def _create_parents(path: Path, closed_depth: int = 0) -> None:
     """Create the missing parents of ``path``. The one ``closed_depth`` levels up gets mode 0700, the others 0755."""
     for parent in reversed(path.parents):
         if not exists(parent):
-            parent.mkdir(exist_ok=True)
-            parent.chmod(0o700 if len(path.parts) - len(parent.parts) == closed_depth else 0o755)
+            mode = 0o700 if len(path.parts) - len(parent.parts) == closed_depth else 0o755
+            parent.mkdir(mode, exist_ok=True)  # A kill must not leave it open.
+            parent.chmod(mode)
             flush(parent.parent)
 
 
